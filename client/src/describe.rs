@@ -37,9 +37,9 @@ impl Subject {
             Op::Rmdir { at } => Subject::at("rmdir", at),
             Op::RemoveTree { at } => Subject::at("remove tree", at),
             Op::Undelete { at, .. } => Subject::at("restore", at),
-            Op::Rename { from, .. } | Op::RenameWhiteout { from, .. } => {
-                Subject::at("rename", from)
-            }
+            Op::Rename { from, .. }
+            | Op::RenameWhiteout { from, .. }
+            | Op::RenameAcrossQuotas { from, .. } => Subject::at("rename", from),
             Op::SetAttr { at, .. } => Subject::at("set attributes", at),
             Op::SetXattr { ino, .. } => Subject::ino("set extended attribute", *ino),
             Op::AcquireLease { ino } | Op::AcquireStreamLease { ino, .. } => {

@@ -25,7 +25,7 @@ pub use datanode::{
     FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock, PacketRange, Seek,
     ToDataNode,
 };
-pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId};
+pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId, Proxy};
 pub use inode::{Acl, At, Attr, Entry, FileLock, Kind, Mode, Name, SetTime, Xattr};
 pub use namenode::{
     DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,

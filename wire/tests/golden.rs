@@ -20,6 +20,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 
 #[path = "golden/gateways.rs"]
 mod gateways;
+#[path = "golden/gateways_level2.rs"]
+mod gateways_level2;
 #[path = "golden/level1.rs"]
 mod level1;
 #[path = "golden/members.rs"]
@@ -693,6 +695,7 @@ fn bytes_of_every_message() {
     gateways::messages(&mut book);
     members::messages(&mut book);
     observers::messages(&mut book);
+    gateways_level2::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -17,7 +17,11 @@ use tokio::sync::Notify;
 pub fn is_barrier(op: &Op) -> bool {
     matches!(
         op,
-        Op::Rename { .. } | Op::RenameWhiteout { .. } | Op::Link { .. } | Op::Symlink { .. }
+        Op::Rename { .. }
+            | Op::RenameWhiteout { .. }
+            | Op::RenameAcrossQuotas { .. }
+            | Op::Link { .. }
+            | Op::Symlink { .. }
     )
 }
 

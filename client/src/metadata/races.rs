@@ -33,9 +33,9 @@ impl Touch {
             | Op::Rmdir { at }
             | Op::RemoveTree { at }
             | Op::SetAttr { at, .. } => named(at),
-            Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
-                [named(from), named(to)].concat()
-            }
+            Op::Rename { from, to, .. }
+            | Op::RenameWhiteout { from, to, .. }
+            | Op::RenameAcrossQuotas { from, to, .. } => [named(from), named(to)].concat(),
             Op::Link { ino, at } => [vec![Touch::Inode(*ino)], named(at)].concat(),
             Op::Commit { ino, .. }
             | Op::CommitSparse { ino, .. }

@@ -25,7 +25,9 @@ pub type Targets<'a> = Option<(Target<'a>, Option<Target<'a>>)>;
 pub fn of_command(op: &mut Op) -> Targets<'_> {
     let entry = |at| Target::Path(at, Reach::Parent);
     let target = match op {
-        Op::Rename { from, to, .. } | Op::RenameWhiteout { from, to, .. } => {
+        Op::Rename { from, to, .. }
+        | Op::RenameWhiteout { from, to, .. }
+        | Op::RenameAcrossQuotas { from, to, .. } => {
             return Some((entry(from), Some(entry(to))));
         }
         Op::Link { ino, at } => return Some((entry(at), Some(Target::Inode(*ino)))),
@@ -84,9 +86,11 @@ pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
         | ReadOp::Locate { ino, .. }
         | ReadOp::NextCookie { ino }
         | ReadOp::ListNames { ino, .. }
+        | ReadOp::ListPacked { ino, .. }
         | ReadOp::Access { ino, .. }
         | ReadOp::Quota { ino }
         | ReadOp::Stream { ino, .. }
+        | ReadOp::PinBlocks { ino, .. }
         | ReadOp::ReadDelegated { ino, .. } => Target::Inode(*ino),
         _ => return None,
     };

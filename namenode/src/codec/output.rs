@@ -324,6 +324,7 @@ fn answer_for(payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<Answer, Ba
             }
         })?),
         Some(b"shared_state") => Answer::SharedState(Blob(fields.to_vec())),
+        Some(b"packed_names") => Answer::PackedNames(Blob(fields.to_vec())),
         Some(b"status") => {
             let (nodes, rest) = packed::split_first(fields);
             let (under_replicated, missing, sessions, starting, namenodes, ballot, lost, space) =

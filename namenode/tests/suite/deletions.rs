@@ -319,3 +319,28 @@ fn unknown_replicas_are_limited_per_datanode() {
     c.pass(2);
     assert_eq!(c.count_sent(conn, "request_block_report"), 1);
 }
+
+#[test]
+fn a_pinned_block_outlives_its_truncation_and_only_rewrites_count() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let block = file(&mut c, &mut a, "f", &nodes);
+    let Attr { ino, size, .. } = c.lookup(1, "f", false).unwrap();
+    let pin = |c: &mut Driver| {
+        let answer = c.read_request("pin_blocks", ino, "", vec![list([i(block)])]);
+        answer.unwrap().unwrap()[2..].to_vec()
+    };
+    c.ok(&mut a, cmd("acquire", ino, "", []));
+    c.ok(&mut a, commit(ino, size + 1, &[(block, 1, size + 1)]));
+    c.ok(&mut a, resize(ino, size + 2));
+    assert_eq!(pin(&mut c), [i(0), b(true)]);
+    let overwrite = [i(size + 2), none(), list([s("now")])];
+    c.ok(&mut a, cmd("commit", ino, "", overwrite));
+    assert_eq!(pin(&mut c), [i(1), b(true)]);
+    c.ok(&mut a, resize(ino, 0));
+    assert_eq!(pin(&mut c), [i(2), b(false)]);
+    c.sent.clear();
+    pass(&mut c, &a, &nodes, 29);
+    assert_eq!(c.deletions(), []);
+    pass(&mut c, &a, &nodes, 4);
+    assert_eq!(c.deletions()[0], ("d1".into(), block, 1));
+}

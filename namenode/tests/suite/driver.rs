@@ -141,10 +141,10 @@ pub fn new_node(program: Arc<Program>, options: Options) -> Result<Node, RunErro
 /// The result of a command or read request: the payload, or the name of the error.
 pub type Answer = Result<Vec<Value>, String>;
 
-/// Checks that a reply decodes to a variant that its operation declares.
+/// Checks that a reply decodes to a variant that its operation declares. A wrapper has the reply of its command.
 pub fn declared(op: &str, answer: Answer) -> Answer {
     use boomfs_namenode::codec::{operations::Operations, output};
-    if let (Ok(payload), false) = (&answer, op == "dated") {
+    if let (Ok(payload), false) = (&answer, matches!(op, "dated" | "once")) {
         let reply = format!("{:?}", output::answer(&list(payload.clone())).unwrap());
         let variant = reply.split([' ', '(']).next().unwrap();
         let declarations = Operations::get().unwrap();
@@ -199,6 +199,17 @@ impl<E: Engine> Cluster<E> {
     /// A new store, started and configured with this replication.
     pub fn new(replication: i64) -> Cluster<E> {
         Cluster::blank().configured(replication)
+    }
+
+    /// A cluster that an earlier release has bootstrapped, and whose upgrade is not finished.
+    pub fn at_level_1() -> Cluster<E> {
+        let mut c = Cluster::blank();
+        let settings = list([1, 65_536, 1].map(i));
+        let configure = [0; 6].map(i).into_iter();
+        let configure = configure.chain([none(), s("configure"), i(0), none(), settings]);
+        c.decide(list([i(c.wall), list([list(configure)])]));
+        c.activate_leader();
+        c
     }
 
     /// Bootstraps a cluster with this replication.

@@ -16,6 +16,12 @@ fn retrying(c: &mut Driver, a: &mut Client, command: Command) -> Answer {
     }
 }
 
+/// A rename by a gateway, with the inodes and bytes that it has measured.
+fn across(mut rename: Command, files: i64, bytes: i64) -> Command {
+    rename.args.extend([b(false), list([i(files), i(bytes)])]);
+    rename
+}
+
 /// Inodes and bytes that count for a quota.
 fn has(c: &mut Driver, dir: i64) -> (i64, i64) {
     let rows = c.rows("quota");
@@ -328,6 +334,7 @@ fn a_count_in_steps_follows_concurrent_changes() {
                     1 => mkdir(to, &name),
                     2 => unlink(old.0, &old.1),
                     3 => exchange(old.0, &old.1, other.0, &other.1),
+                    4 | 5 => across(rename(old.0, &old.1, to, &name), 1, 0),
                     _ => rename(old.0, &old.1, to, &name),
                 });
             }
@@ -374,4 +381,48 @@ fn a_new_leader_continues_a_count_and_delegates_nothing_meanwhile() {
         (0, (2, 0))
     );
     c.ok(a, quota(dir, 9, 0));
+}
+
+#[test]
+fn a_gateways_rename_takes_the_usage_along_if_it_fits() {
+    let (mut c, mut a) = Driver::with_client(1);
+    let a = &mut a;
+    c.datanode("d", 1);
+    let [old, new] = ["old", "new"].map(|name| c.attr(a, mkdir(1, name)).ino);
+    c.ok(a, quota(old, 100, 0));
+    c.ok(a, quota(new, 4, 1000));
+    let tree = c.attr(a, mkdir(old, "tree")).ino;
+    for (dir, name, length) in [(old, "f", 600), (old, "g", 700), (tree, "h", 300)] {
+        let file = c.attr(a, create_with(dir, name, true, true, 0)).ino;
+        write(&mut c, a, file, 0, length).unwrap();
+    }
+    assert_eq!(c.err(a, rename(old, "f", new, "f")), "EXDEV");
+    c.ok(a, across(rename(old, "f", new, "f"), 0, 0));
+    assert_eq!([has(&mut c, old), has(&mut c, new)], [(4, 1000), (2, 600)]);
+    assert_eq!(c.err(a, across(rename(old, "g", new, "g"), 0, 0)), "EDQUOT");
+    // The replaced file makes room.
+    c.ok(a, across(rename(old, "g", new, "f"), 0, 0));
+    assert_eq!(
+        c.err(a, across(rename(old, "tree", new, "tree"), 3, 300)),
+        "EDQUOT"
+    );
+    c.ok(
+        a,
+        once("key", across(rename(old, "tree", new, "tree"), 2, 300)),
+    );
+    assert_eq!([has(&mut c, old), has(&mut c, new)], [(1, 0), (4, 1000)]);
+    c.ok(a, across(rename(new, "tree", 1, "tree"), 2, 300));
+    assert_eq!(has(&mut c, new), (2, 700));
+}
+
+#[test]
+fn at_level_1_no_rename_crosses_a_quota() {
+    let mut c = Driver::at_level_1();
+    let mut a = c.client("a");
+    let dir = c.attr(&mut a, mkdir(1, "d")).ino;
+    c.ok(&mut a, quota(dir, 9, 0));
+    c.ok(&mut a, create(1, "f"));
+    let moved = across(rename(1, "f", dir, "f"), 1, 0);
+    assert_eq!(c.err(&mut a, moved.clone()), "EOPNOTSUPP");
+    assert_eq!(c.err(&mut a, once("key", moved)), "EOPNOTSUPP");
 }

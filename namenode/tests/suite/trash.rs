@@ -237,15 +237,7 @@ fn entries_outlive_directories_that_are_removed_without_the_trash() {
 
 #[test]
 fn at_level_1_an_entry_without_its_directory_is_listed_in_lost_and_found() {
-    let mut c = Driver::blank();
-    let settings = list([1, 65_536, 1].map(i));
-    let configure =
-        [0; 6]
-            .map(i)
-            .into_iter()
-            .chain([none(), s("configure"), i(0), none(), settings]);
-    c.decide(list([i(c.wall), list([list(configure)])]));
-    c.activate_leader();
+    let mut c = Driver::at_level_1();
     let a = &mut c.client("a");
     c.ok(a, enable(HOUR));
     let dir = c.attr(a, mkdir(1, "d")).ino;

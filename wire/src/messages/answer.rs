@@ -134,6 +134,18 @@ pub enum Answer {
     Time(i64),
     /// The other observers that are running.
     Observers(Vec<ObserverInfo>),
+    /// The result of [`ReadOp::PinBlocks`](super::ReadOp::PinBlocks).
+    Version {
+        /// The file.
+        attr: Attr,
+        /// How often its data was truncated or overwritten. Appends do not count.
+        rewrites: u64,
+        /// Whether the file still has one of the blocks.
+        has_block: bool,
+    },
+    /// A page of a directory as the rules have packed it (`namenode/rules/reads/list_names.olg`). Converting it would take
+    /// longer than making it.
+    PackedNames(Blob),
 }
 
 /// The result of [`ReadOp::ReadDelegated`](super::ReadOp::ReadDelegated).

@@ -569,6 +569,62 @@ pub enum Op {
         /// Its name.
         name: String,
     },
+    /// Like [`Op::Rename`], but may cross a quota boundary. The entry's usage moves to the quota of its new directory:
+    /// that of a file at once, and that of a tree in the background. Fails with EDQUOT if it does not fit. Answer:
+    /// [`Answer::Attr`].
+    RenameAcrossQuotas {
+        /// The old name.
+        from: At,
+        /// The new name.
+        to: At,
+        /// Fail with EEXIST if the new name exists.
+        no_replace: bool,
+        /// If the entry is a directory: the inodes in its tree, as the sender has counted them.
+        files: u64,
+        /// Their bytes before replication.
+        bytes: u64,
+    },
+    /// Lets an account act for other HDFS users. Without users and groups, it removes that right. Requires UID 0.
+    /// Answer: [`Answer::Done`].
+    SetProxyUser {
+        /// The account.
+        name: String,
+        /// The users that it may act for; `*` stands for all but superusers.
+        users: Vec<String>,
+        /// The groups whose members it may act for.
+        groups: Vec<String>,
+        /// The networks from which it may do so, as `ADDRESS/BITS`; empty for all.
+        networks: Vec<String>,
+    },
+    /// Issues a credential that lasts a day, can be renewed for a week, and ends with its parent. Answer:
+    /// [`Answer::Credential`], with the time until which it can be renewed.
+    IssueDelegationToken {
+        /// The credential with which the client authenticated.
+        parent: u64,
+        /// The account that the token acts as.
+        account: String,
+        /// The user that may renew it.
+        renewer: String,
+    },
+    /// Extends a delegation token. Answer: [`Answer::Time`], its new expiry.
+    RenewDelegationToken {
+        /// Its ID.
+        id: u64,
+        /// The user that asks, who must be its renewer.
+        user: String,
+    },
+    /// Ends a delegation token. Answer: [`Answer::Done`].
+    CancelDelegationToken {
+        /// Its ID.
+        id: u64,
+        /// The user that asks, who must be its owner or renewer.
+        user: String,
+    },
+    /// Makes gateways refuse changes, or accept them again. Answer: [`Answer::Done`].
+    SetHdfsSafeMode {
+        /// Whether they refuse them.
+        on: bool,
+    },
 }
 
 /// The most path components in an [`Op::IfPaths`].

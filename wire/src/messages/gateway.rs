@@ -33,6 +33,17 @@ pub struct Account {
     pub identity: Caller,
 }
 
+/// A user that acts for another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Proxy {
+    /// Its name.
+    pub name: String,
+    /// The ID of its [`Credential`], or 0 if it only claims the name.
+    pub credential: u64,
+    /// All networks that contain its address, as `ADDRESS/BITS`.
+    pub networks: Vec<String>,
+}
+
 /// The right to use gateways as one account. HDFS clients hold it as a delegation token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {

@@ -1,10 +1,10 @@
 //! The read requests that clients send to a NameNode.
 
+use super::{Account, At, Name, NameOrId, Proxy};
 #[cfg(doc)]
 use super::{Answer, Op};
-use super::{At, Name, NameOrId};
 use super::{ObserverInfo, ViewReport};
-use crate::ids::{ClusterId, Ino, NodeId};
+use crate::ids::{BlockId, ClusterId, Ino, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A read request, answered from the current state without going through the log.
@@ -189,4 +189,31 @@ pub enum ReadOp {
         /// Its ID.
         certificate: u64,
     },
+    /// A gateway asks whether an HDFS client may act as an account. Answer: [`Answer::Group`], with the supergroup if the
+    /// account is a member.
+    AuthorizeLogin {
+        /// The account.
+        account: Account,
+        /// The user that authenticated, if it is another.
+        proxy: Option<Proxy>,
+    },
+    /// Keeps the replicas of blocks for 30 s even if the blocks are deleted, so that a reader can finish them. Answer:
+    /// [`Answer::Version`].
+    PinBlocks {
+        /// The file that had the blocks.
+        ino: Ino,
+        /// At most 64 blocks.
+        blocks: Vec<BlockId>,
+    },
+    /// Like [`ReadOp::ListNames`], for a gateway. Answer: [`Answer::PackedNames`].
+    ListPacked {
+        /// The directory.
+        ino: Ino,
+        /// Entries after this name; empty for the start.
+        after: Name,
+        /// At most this many (at most 1,024).
+        limit: u32,
+    },
+    /// Since when gateways refuse changes; see [`Op::SetHdfsSafeMode`]. Answer: [`Answer::Time`], which is 0 if they do not.
+    HdfsSafeMode,
 }

@@ -110,7 +110,9 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok EPERM EPERM EROFS",
             "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
-             RegisterGateway Stream Outcome FindAccount FindGroup Credential",
+             RegisterGateway Stream Outcome FindAccount FindGroup Credential RenameAcrossQuotas IssueDelegationToken \
+             RenewDelegationToken CancelDelegationToken AuthorizeLogin PinBlocks ListPacked \
+             SetHdfsSafeMode HdfsSafeMode",
         ),
         (
             "ok EPERM EPERM EPERM EROFS",
@@ -120,7 +122,7 @@ fn each_operation_needs_its_privilege() {
         (
             "ok EPERM EPERM EPERM EROFS",
             "DrainDataNode MaintainDataNode ResumeDataNode StartBalancer StopBalancer SetPolicy RemovePolicy \
-             AnnounceDemand CreateView DropView",
+             AnnounceDemand CreateView DropView SetProxyUser",
         ),
         (
             "EPERM EPERM EPERM EPERM EROFS",
