@@ -1,5 +1,6 @@
 //! Layer 4: open files. Readahead, buffered writes, write-back, background close and file locks.
 
+pub mod block_reader;
 pub mod closing;
 pub mod handle;
 pub mod layer;

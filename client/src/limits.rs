@@ -115,6 +115,9 @@ pub const CLOSING_MIN_BYTES: u64 = CLOSING_TOTAL / 512;
 pub const CLOSING_BYTES: u64 = 1 << 20;
 /// The deadline of a background close. It is long because no caller is waiting.
 pub const BACKGROUND_DEADLINE: Duration = Duration::from_secs(120);
+/// The deadline of a writer for an HDFS client, which outlasts a restart of the NameNodes. The gateway gives up earlier
+/// in other cases.
+pub const STREAM_DEADLINE: Duration = Duration::from_secs(600);
 /// How long an unlock waits for the client's dirty files to be flushed.
 pub const UNLOCK_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a delegation recall waits for background closes, and then for the NameNode.

@@ -34,6 +34,10 @@ pub trait LocalBlocks: Sync {
     fn written(&self) -> Written;
     /// Adopts the block access tokens of newly located blocks.
     fn update_tokens(&self, locations: &Locations);
+    /// Whether `update_tokens` can also help when no replica has responded with the data.
+    fn follows_moves(&self) -> bool {
+        false
+    }
 }
 
 /// A snapshot of a writer's file length and blocks.
@@ -93,7 +97,7 @@ impl Fetch<'_> {
                 Err(failed) => failed,
             };
             layout.expire();
-            if failed.expired {
+            if failed.expired || self.writer.is_some_and(LocalBlocks::follows_moves) {
                 self.renew_tokens(&range).await?;
             }
             wrong_rounds += u32::from(failed.all_answered);

@@ -3,12 +3,14 @@
 use crate::blocks::fetch::{Fetch, LocalBlocks};
 use crate::client::layer::Client;
 use crate::error::Error;
+use crate::files::block_reader::BlockReader;
 use crate::files::handle::FileWriter;
 use crate::files::opens::LeasePeriod;
 use crate::files::read::FileReader;
 use crate::files::tasks::flush_many;
 use boomfs_wire::{Caller, Ino, NodeId, Seek};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 impl Client {
     /// Drops a file's cached block locations and readahead. Call this if another client may have changed the file.
@@ -20,6 +22,19 @@ impl Client {
     /// share cached block locations; see [`Client::forget_places`].
     pub async fn open_read(&self, ino: Ino) -> Result<FileReader, Error> {
         Ok(FileReader::new(&self.router.of(ino).await?.files, ino))
+    }
+
+    /// Locates a range of a file that has had this [`Attr::contents`], for a reader that must not see later blocks.
+    ///
+    /// [`Attr::contents`]: boomfs_wire::Attr::contents
+    #[doc(hidden)]
+    pub async fn open_blocks(
+        &self,
+        ino: Ino,
+        contents: u64,
+        range: Range<u64>,
+    ) -> Result<BlockReader, Error> {
+        BlockReader::open(&self.router.of(ino).await?.files, ino, contents, range).await
     }
 
     /// Starts to read a small file that has had this [`Attr::contents`] and size, for a reader that calls

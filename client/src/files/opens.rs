@@ -63,6 +63,10 @@ impl Opens {
         self.0.lock().turn
     }
 
+    pub fn is_stream(&self) -> bool {
+        self.0.lock().stream.is_some()
+    }
+
     pub fn is_open(&self) -> bool {
         self.0.lock().count > 0
     }

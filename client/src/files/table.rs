@@ -135,7 +135,7 @@ impl Slot {
             return Ok(None);
         };
         let gate = Arc::clone(&writer.gate).read_owned();
-        let deadline = writer.meta.timeout;
+        let deadline = writer.timeout;
         let gate = writer.pool.unless_stalled(deadline, gate).await;
         let gate = gate.ok_or_else(|| Error::TimedOut {
             what: Subject::ino("write", writer.ino).to_string(),

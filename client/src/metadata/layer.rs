@@ -211,7 +211,7 @@ impl Metadata {
         if let ReadOp::Lookup { at, .. } = &op
             && self.may_load()
         {
-            self.prepare_lookup(at, deadline).await;
+            Box::pin(self.prepare_lookup(at, deadline)).await;
         }
         let mut pause = Backoff::for_conflict();
         // The reply need not reflect operations that complete after this point.
@@ -248,14 +248,19 @@ impl Metadata {
                 (delegations.dependency(caller, &op), loads)
             };
             if before > 0 {
-                self.wait_for_ticket(before, deadline).await?;
+                Box::pin(self.wait_for_ticket(before, deadline)).await?;
             }
             let answer = match op {
                 ReadOp::ReadDir { ino, after, limit }
                     if loads
-                        && let Some(page) = self
-                            .read_delegated(ino, &Vec::new(), after, limit, deadline)
-                            .await =>
+                        && let Some(page) = Box::pin(self.read_delegated(
+                            ino,
+                            &Vec::new(),
+                            after,
+                            limit,
+                            deadline,
+                        ))
+                        .await =>
                 {
                     let parent = page.place.map_or(ino, |(parent, _)| parent);
                     Ok(Answer::Entries {

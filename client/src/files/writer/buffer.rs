@@ -31,7 +31,7 @@ impl Writer {
         }
         self.in_background.store(false, Ordering::Relaxed);
         let packet = usize::try_from(limits::PACKET).unwrap_or(usize::MAX);
-        let within = self.meta.timeout;
+        let within = self.timeout;
         for part in data.chunks(packet) {
             let put = self.put_part(offset, part, &reclaim);
             let put = self.pool.unless_stalled(within, put).await;

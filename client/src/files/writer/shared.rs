@@ -17,6 +17,7 @@ use boomfs_io::Io;
 use boomfs_wire::{Attr, Caller, Ino};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The result of a write, and the file's state when the data was buffered.
@@ -62,6 +63,8 @@ pub struct Writer {
     pub(super) layout: Arc<Layout>,
     /// Receives the error when the writer finishes.
     pub opens: Arc<Opens>,
+    /// The time limit of one call.
+    pub timeout: Duration,
     /// [`Attr::contents`] when the lease was acquired.
     begun: u64,
     pub(super) ended: AtomicBool,
@@ -112,6 +115,10 @@ impl Writer {
             block_size: attr.block_size.max(1),
             layout: blocks.layout(attr.ino),
             opens: Arc::clone(opens),
+            timeout: match opens.is_stream() {
+                true => limits::STREAM_DEADLINE,
+                false => blocks.meta.timeout,
+            },
             begun: attr.contents,
             ended: AtomicBool::new(false),
             is_written: AtomicBool::new(false),
@@ -132,8 +139,8 @@ impl Writer {
     pub(super) fn deadline(&self) -> Deadline {
         let is_behind = self.in_background.load(Ordering::Relaxed);
         let span = match is_behind {
-            true => limits::BACKGROUND_DEADLINE.max(self.meta.timeout),
-            false => self.meta.timeout,
+            true => limits::BACKGROUND_DEADLINE.max(self.timeout),
+            false => self.timeout,
         };
         Deadline::after(&self.io, span)
     }
