@@ -21,7 +21,7 @@ mod token;
 #[doc(hidden)]
 pub use {
     cluster::Cluster,
-    server::{Config, Server},
+    server::{Config, FileServer, Server},
     tls::Certificate,
 };
 
@@ -33,12 +33,14 @@ use std::path::{Path, PathBuf};
 #[doc(hidden)]
 pub enum Error {
     /// The address cannot be bound.
-    #[error("cannot listen for HTTP on {addr}: {cause}; choose another HOST:PORT with --http")]
+    #[error("cannot listen for HTTP on {addr}: {cause}; choose another HOST:PORT with {option}")]
     Listen {
         /// The address as configured.
         addr: String,
         /// The error of the operating system.
         cause: std::io::Error,
+        /// The option that sets the address.
+        option: &'static str,
     },
     /// A token, certificate, key or query directory is unusable.
     #[error("cannot use {} as {purpose}: {cause}", path.display())]

@@ -13,11 +13,32 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Further connections are closed at once, which leaves the process its file descriptors.
-const MAX_CONNECTIONS: usize = 128;
-/// A connection to which nothing was written for this long is closed. This covers slow handshakes, slow requests, idle
-/// connections and peers that do not read. It differs from the usual scrape intervals, to avoid racing with a scrape.
-const STALL_TIMEOUT: Duration = Duration::from_secs(25);
+/// What one listener allows its clients.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    /// Further connections are closed at once, which leaves the process its file descriptors.
+    connections: usize,
+    /// A connection to which nothing was written for this long is closed. This covers slow handshakes, slow requests,
+    /// idle connections and peers that do not read.
+    stall: Duration,
+    /// Received data keeps a connection open too.
+    has_uploads: bool,
+}
+
+impl Limits {
+    /// The timeout differs from the usual scrape intervals, to avoid racing with a scrape.
+    pub const CONSOLE: Limits = Limits {
+        connections: 128,
+        stall: Duration::from_secs(25),
+        has_uploads: false,
+    };
+    /// A transfer may pause for as long as in HDFS.
+    pub const FILES: Limits = Limits {
+        connections: 4096,
+        stall: Duration::from_secs(480),
+        has_uploads: true,
+    };
+}
 
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
@@ -25,16 +46,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
 pub(crate) struct Listener {
     socket: TcpListener,
     tls: Option<Tls>,
+    limits: Limits,
     slots: Arc<Semaphore>,
     handshakes: JoinSet<io::Result<(Box<dyn Transport>, SocketAddr)>>,
 }
 
 impl Listener {
-    pub fn new(socket: TcpListener, tls: Option<Tls>) -> Listener {
+    pub fn new(socket: TcpListener, tls: Option<Tls>, limits: Limits) -> Listener {
         Listener {
             socket,
             tls,
-            slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            limits,
+            slots: Arc::new(Semaphore::new(limits.connections)),
             handshakes: JoinSet::new(),
         }
     }
@@ -43,12 +66,13 @@ impl Listener {
         let Ok(slot) = self.slots.clone().try_acquire_owned() else {
             return tracing::debug!(%peer, "too many HTTP connections");
         };
-        let acceptor = self.tls.as_mut().map(Tls::acceptor);
+        let (acceptor, limits) = (self.tls.as_mut().map(Tls::acceptor), self.limits);
         self.handshakes.spawn(async move {
             stream.set_nodelay(true)?;
             let connection = Connection {
                 stream,
-                deadline: Box::pin(sleep(STALL_TIMEOUT)),
+                deadline: Box::pin(sleep(limits.stall)),
+                limits,
                 _slot: slot,
             };
             let transport: Box<dyn Transport> = match acceptor {
@@ -87,10 +111,16 @@ impl axum::serve::Listener for Listener {
 struct Connection {
     stream: TcpStream,
     deadline: Pin<Box<Sleep>>,
+    limits: Limits,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
+    fn note_progress(&mut self) {
+        let deadline = Instant::now() + self.limits.stall;
+        self.deadline.as_mut().reset(deadline);
+    }
+
     fn check_deadline(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         match self.deadline.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
@@ -106,7 +136,11 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_deadline(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if read.is_ready() && self.limits.has_uploads {
+            self.note_progress();
+        }
+        read
     }
 }
 
@@ -119,7 +153,7 @@ impl AsyncWrite for Connection {
         self.check_deadline(context)?;
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         if written.is_ready() {
-            self.deadline.as_mut().reset(Instant::now() + STALL_TIMEOUT);
+            self.note_progress();
         }
         written
     }

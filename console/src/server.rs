@@ -1,6 +1,6 @@
 //! The HTTP server: its configuration, routes and access control.
 
-use crate::listener::Listener;
+use crate::listener::{Limits, Listener};
 use crate::metrics::{Exporter, SavedQueries, Source};
 use crate::tls::Tls;
 use crate::token::Token;
@@ -10,7 +10,9 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
+use axum::serve::ListenerExt;
 use boomfs_io::address;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -70,10 +72,15 @@ impl Config {
         }
     }
 
-    async fn bind(&self) -> Result<(Listener, String), Error> {
+    async fn bind(
+        &self,
+        limits: Limits,
+        option: &'static str,
+    ) -> Result<(Listener, String), Error> {
         let failed = |cause| Error::Listen {
             addr: self.listen.clone(),
             cause,
+            option,
         };
         let (mut host, _) = address::split(&self.listen);
         let socket = match TcpListener::bind(&self.listen).await {
@@ -95,7 +102,7 @@ impl Config {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let authority = address::join(host, &local.port().to_string());
         Ok((
-            Listener::new(socket, tls),
+            Listener::new(socket, tls, limits),
             format!("{scheme}://{authority}"),
         ))
     }
@@ -115,7 +122,7 @@ impl Server {
     /// # Errors
     /// The address or one of the configured files is unusable.
     pub async fn start(config: Config) -> Result<Server, Error> {
-        let (listener, url) = config.bind().await?;
+        let (listener, url) = config.bind(Limits::CONSOLE, "--http").await?;
         let default_file = config.directory.join("metrics.token");
         let mut token_file = config.metrics_token.unwrap_or(default_file);
         let mut metrics_tokens = vec![Token::load(&token_file)?];
@@ -167,6 +174,40 @@ impl Server {
     /// The file with the console token or, without a console, the metrics token.
     pub fn token_file(&self) -> &Path {
         &self.token_file
+    }
+}
+
+/// A running server for routes that transfer files and authenticate their clients themselves. Dropping it closes the
+/// listener.
+pub struct FileServer {
+    url: String,
+    _tasks: JoinSet<()>,
+}
+
+impl FileServer {
+    /// Uses the address and certificate of `config`. `routes` gets the URL, and each request has its `ConnectInfo`.
+    ///
+    /// # Errors
+    /// The address or the certificate is unusable.
+    pub async fn start(
+        config: &Config,
+        routes: impl FnOnce(&str) -> Router,
+    ) -> Result<FileServer, Error> {
+        let (listener, url) = config.bind(Limits::FILES, "--webhdfs").await?;
+        let service = routes(&url).into_make_service_with_connect_info::<SocketAddr>();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(boomfs_io::boxed(async move {
+            // axum supplies the peer's address only for its own listeners and for this wrapper.
+            if let Err(error) = axum::serve(listener.tap_io(|_| {}), service).await {
+                tracing::error!("the WebHDFS server stopped: {error}");
+            }
+        }));
+        Ok(FileServer { url, _tasks: tasks })
+    }
+
+    /// Scheme, host and port.
+    pub fn url(&self) -> &str {
+        &self.url
     }
 }
 

@@ -49,7 +49,13 @@ impl Certificate {
             .map_err(|cause| Error::file(&self.chain, "a PEM certificate", cause))?;
         let key = read_pem(&self.key)
             .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
-            .map_err(|cause| Error::file(&self.key, "a PEM private key (--http-key)", cause))?;
+            .map_err(|cause| {
+                Error::file(
+                    &self.key,
+                    "a PEM private key (--http-key or --webhdfs-key)",
+                    cause,
+                )
+            })?;
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
