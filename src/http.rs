@@ -1,4 +1,4 @@
-//! The `--http` options that `up`, `namenode`, `datanode`, `observer` and `mount` share.
+//! The `--http` options that `up`, `namenode`, `datanode`, `gateway`, `observer` and `mount` share.
 
 pub mod metrics;
 
@@ -28,7 +28,7 @@ pub struct Endpoint {
     #[arg(long, value_name = "FILE", requires = "http_cert", help_heading = HEADING)]
     http_key: Option<PathBuf>,
     /// File with the bearer token for /metrics; created if missing [default: http/metrics.token in the node's data
-    /// directory; for a mount or observer, in ~/.config/boomfs]
+    /// directory; for a mount, gateway or observer, in ~/.config/boomfs]
     #[arg(long, value_name = "FILE", requires = "http", help_heading = HEADING)]
     metrics_token_file: Option<PathBuf>,
 }

@@ -3,20 +3,18 @@
 //!
 //! | Field | Meaning |
 //! |---|---|
-//! | pool ID | the inode |
+//! | pool ID | the inode, and for a reader how often the file was rewritten, if ever |
 //! | block ID | the offset of the range |
 //! | generation stamp | for a writer the stream's epoch, for a reader the version of the file's contents |
+//!
+//! A Java reader that fetches its locations again fails if a pool ID has changed, so it cannot continue in new data.
 
 use crate::proto::namenode::{Block, DISK, Datanode, LocatedBlock};
 use crate::proto::rpc::Token;
+use crate::reading::Version;
+use crate::tokens::{POOL, pool};
 use boomfs_client::Ino;
 use std::ops::Range;
-
-const POOL: &str = "BP-boomfs-";
-
-pub fn pool(ino: Ino) -> String {
-    format!("{POOL}{ino}")
-}
 
 impl Block {
     pub fn new(ino: Ino, range: Range<u64>, generation: u64) -> Block {
@@ -28,9 +26,23 @@ impl Block {
         }
     }
 
+    pub fn for_reader(version: Version, range: Range<u64>) -> Block {
+        let mut block = Block::new(version.ino, range, version.contents);
+        if version.rewrites > 0 {
+            block.pool += &format!("-{}", version.rewrites);
+        }
+        block
+    }
+
     /// `None` if no gateway issued this block.
-    pub fn ino(&self) -> Option<Ino> {
-        self.pool.strip_prefix(POOL)?.parse().ok().map(Ino)
+    pub fn version(&self) -> Option<Version> {
+        let numbers = self.pool.strip_prefix(POOL)?;
+        let (ino, rewrites) = numbers.split_once('-').unwrap_or((numbers, "0"));
+        Some(Version {
+            ino: Ino(ino.parse().ok()?),
+            contents: self.generation,
+            rewrites: rewrites.parse().ok()?,
+        })
     }
 
     /// The offset in the file after the block's last byte.

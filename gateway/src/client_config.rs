@@ -1,5 +1,6 @@
 //! The configuration files of Hadoop clients.
 
+use crate::proto::rpc::Token;
 use crate::tokens;
 use boomfs_wire::Credential;
 
@@ -10,6 +11,8 @@ pub struct ClientConfig<'a> {
     pub nameservice: &'a str,
     /// The gateways, as `host:port`.
     pub gateways: &'a [String],
+    /// The URLs under which clients reach WebHDFS, such as `https://host:9870`.
+    pub webhdfs: &'a [String],
     /// The absolute path of the token file, if the client has one.
     pub token_file: Option<&'a str>,
     /// The default replication factor of new files.
@@ -91,6 +94,11 @@ impl ClientConfig<'_> {
                 "true".to_owned(),
                 "All gateways are active.",
             ),
+            (
+                "dfs.client.block.write.replace-datanode-on-failure.best-effort".to_owned(),
+                "true".to_owned(),
+                "A pipeline consists of gateways. Its length does not affect the number of replicas.",
+            ),
             (format!("dfs.ha.namenodes.{service}"), ids.join(","), ""),
         ];
         for (id, addr) in ids.iter().zip(self.gateways) {
@@ -103,15 +111,35 @@ impl ClientConfig<'_> {
         xml(&properties)
     }
 
-    /// The contents of the token file, for the nameservice and for each gateway's own address. `None` in a cluster
-    /// without authentication.
+    /// The contents of the token file, with one copy of the token for the nameservice, each gateway and each WebHDFS
+    /// address. `None` in a cluster without authentication.
     #[must_use]
     pub fn tokens(&self, credential: &Credential) -> Option<Vec<u8>> {
-        let services = [&[format!("ha-hdfs:{}", self.nameservice)], self.gateways].concat();
-        Some(tokens::token_file(
-            credential,
-            &credential.secrets.as_ref()?.password,
-            &services,
-        ))
+        let nameservice = format!("ha-hdfs:{}", self.nameservice);
+        let rpc = [&nameservice].into_iter().chain(self.gateways);
+        let web = self.webhdfs.iter().map(|url| tokens::web_service(url));
+        let services = rpc
+            .map(|service| (tokens::HDFS, service.as_str()))
+            .chain(web);
+        let all: Option<Vec<_>> = services.map(|service| token(credential, service)).collect();
+        Some(tokens::token_file(&all?))
     }
+}
+
+fn token(credential: &Credential, (kind, service): (&str, &str)) -> Option<Token> {
+    Some(Token {
+        identifier: tokens::identifier(credential),
+        password: credential.secrets.as_ref()?.password.to_vec(),
+        kind: kind.to_owned(),
+        service: service.to_owned(),
+    })
+}
+
+/// The token as the value of the `delegation` parameter of WebHDFS. `None` in a cluster without authentication.
+#[must_use]
+pub fn webhdfs_token(credential: &Credential) -> Option<String> {
+    Some(tokens::to_url_string(&token(
+        credential,
+        tokens::web_service(""),
+    )?))
 }

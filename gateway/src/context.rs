@@ -1,16 +1,24 @@
 //! The state that all connections of a gateway share.
 
 use crate::accounts::Accounts;
+use crate::cache::Cache;
+use crate::exception::{Result, class};
+use crate::metrics::Metrics;
+use crate::peers::Peers;
 use crate::topology::Topology;
 use crate::writers::Writers;
-use boomfs_client::Client;
-use boomfs_io::Io;
+use boomfs_client::{Answer, Caller, Client, ReadOp, errno};
+use boomfs_io::{Io, watch};
 use boomfs_wire::GatewayInfo;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// The time for a new connection to authenticate. It includes a failover of the NameNodes.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long entering or leaving safe mode takes to reach all gateways.
+pub const SAFE_MODE_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Context {
     pub io: Io,
@@ -22,6 +30,15 @@ pub struct Context {
     pub accounts: Accounts,
     pub writers: Writers,
     pub topology: Mutex<Arc<Topology>>,
+    pub peers: Peers,
+    /// Whether an administrator has entered safe mode.
+    pub safe_mode: Cache<(), bool>,
+    /// One permit for each piece that all transfers together may fetch ahead.
+    pub readahead: Arc<Semaphore>,
+    pub metrics: Arc<Metrics>,
+    /// Where the gateway serves WebHDFS, if it does.
+    pub webhdfs_url: OnceLock<String>,
+    pub is_stopping: watch::Sender<bool>,
 }
 
 impl Context {
@@ -33,6 +50,40 @@ impl Context {
         self.reader
             .set_local_nodes(topology.nodes_on(&self.own.host));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(topology);
+    }
+
+    pub async fn is_read_only(&self) -> Result<bool> {
+        let load = || async {
+            match self
+                .reader
+                .read(&Caller::CHECKED, ReadOp::HdfsSafeMode)
+                .await
+            {
+                Err(error) if error.errno() != errno::EOPNOTSUPP => Err(error.into()),
+                answer => Ok(matches!(answer, Ok(Answer::Time(1..)))),
+            }
+        };
+        self.safe_mode.get(&self.io, (), load).await
+    }
+
+    /// Completes when the gateway begins to shut down.
+    pub async fn stopping(&self) {
+        let _ = self.is_stopping.subscribe().wait_for(|is| *is).await;
+    }
+
+    /// Records a call that has just ended.
+    pub fn count_call<T>(&self, method: &str, started_ns: u64, result: &Result<T>) {
+        let error = result.as_ref().err();
+        if let Some(error) = error {
+            tracing::debug!(method, "HDFS call failed: {error}");
+        }
+        let is_known = error.is_none_or(|error| error.class != class::NO_SUCH_METHOD);
+        let time_ns = self.io.mono_ns().saturating_sub(started_ns);
+        self.metrics.count_call(
+            if is_known { method } else { "unknown" },
+            error.is_some(),
+            time_ns,
+        );
     }
 
     pub fn now_ms(&self) -> u64 {

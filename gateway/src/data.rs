@@ -5,15 +5,20 @@ mod read;
 mod write;
 
 use crate::context::{Context, HANDSHAKE_TIMEOUT};
+use crate::exception::Exception;
+use crate::peers::Reach;
 use crate::proto::data::{
     BaseHeader, ChecksumBlock, ReadBlock, Response, VERSION, WriteBlock, op, status,
 };
+use crate::reading::Version;
 use crate::tokens;
-use boomfs_client::{FileReader, Ino};
+use boomfs_client::BlockReader;
 use boomfs_io::{ConnectionSlot, ReadHalf, WriteHalf};
 use packet::read_delimited;
 use prost::Message;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -36,22 +41,30 @@ impl From<boomfs_client::Error> for Failure {
     }
 }
 
+impl From<Exception> for Failure {
+    fn from(error: Exception) -> Failure {
+        Failure::Status(status::ERROR, error.message)
+    }
+}
+
 struct Connection<'a> {
-    context: &'a Context,
+    context: &'a Arc<Context>,
     input: BufReader<ReadHalf>,
     output: WriteHalf,
-    /// The file that was read last. Its cached block locations serve the next read.
-    reader: Option<FileReader>,
+    /// Keeps the block locations of the last read cached for the next.
+    last_read: Option<Arc<BlockReader>>,
 }
 
 enum Request {
-    Read(ReadBlock),
-    Write(WriteBlock),
-    Checksum(ChecksumBlock),
+    Read(Version, ReadBlock),
+    Write(Version, WriteBlock),
+    Checksum(Version, ChecksumBlock),
+    /// A request that accesses no data, with its response.
+    Answered(Response),
 }
 
 pub async fn serve(
-    context: &Context,
+    context: &Arc<Context>,
     input: BufReader<ReadHalf>,
     output: WriteHalf,
     slot: ConnectionSlot,
@@ -60,7 +73,7 @@ pub async fn serve(
         context,
         input,
         output,
-        reader: None,
+        last_read: None,
     };
     let (status, message) = match connection.run(slot).await {
         Ok(()) => return Ok(()),
@@ -88,9 +101,12 @@ impl Connection<'_> {
         drop(slot);
         loop {
             match next {
-                (ino, Request::Read(request)) => self.read(ino, &request).await?,
-                (ino, Request::Write(request)) => return self.write(ino, &request).await,
-                (ino, Request::Checksum(request)) => return self.checksum(ino, &request).await,
+                Request::Read(version, request) => self.read(version, &request).await?,
+                Request::Write(version, request) => return self.write(version.ino, &request).await,
+                Request::Checksum(version, request) => {
+                    return self.checksum(version, &request).await;
+                }
+                Request::Answered(response) => return Ok(self.respond(response).await?),
             }
             // A client that wants to reuse the connection first reports the result of its read.
             let again = async {
@@ -105,8 +121,8 @@ impl Connection<'_> {
     }
 
     /// Reads and authorizes the next request.
-    async fn request(&mut self) -> Result<(Ino, Request), Failure> {
-        let input = &mut self.input;
+    async fn request(&mut self) -> Result<Request, Failure> {
+        let (context, input) = (&**self.context, &mut self.input);
         let version = input.read_u16().await?;
         if version != VERSION {
             let why = format!(
@@ -114,23 +130,40 @@ impl Connection<'_> {
             );
             return Err(Failure::Status(status::ERROR, why));
         }
-        let request = match input.read_u8().await? {
-            op::READ => Request::Read(read_delimited(input).await?),
-            op::WRITE => Request::Write(read_delimited(input).await?),
-            op::CHECKSUM => Request::Checksum(read_delimited(input).await?),
-            other => {
-                return Err(Failure::Status(
-                    status::UNSUPPORTED,
-                    format!("DataTransfer operation {other} is not supported"),
-                ));
+        Ok(match input.read_u8().await? {
+            op::READ => {
+                let read: ReadBlock = read_delimited(input).await?;
+                Request::Read(authorize(context, &read.header.base, None).await?, read)
             }
-        };
-        let (header, epoch) = match &request {
-            Request::Read(read) => (&read.header.base, None),
-            Request::Write(write) => (&write.header.base, Some(write.epoch())),
-            Request::Checksum(checksum) => (&checksum.header, None),
-        };
-        Ok((authorize(self.context, header, epoch).await?, request))
+            op::WRITE => {
+                let write: WriteBlock = read_delimited(input).await?;
+                Request::Write(
+                    authorize(context, &write.header.base, Some(write.epoch())).await?,
+                    write,
+                )
+            }
+            op::CHECKSUM => {
+                let checksum: ChecksumBlock = read_delimited(input).await?;
+                Request::Checksum(authorize(context, &checksum.header, None).await?, checksum)
+            }
+            // A client asks for a copy of its block on the gateway that joins its pipeline. Every gateway has the data.
+            op::TRANSFER => {
+                read_delimited::<()>(input).await?;
+                Request::Answered(Response::default())
+            }
+            op::STATUS => Request::Answered(Response {
+                status: match context.peers.reach.get() {
+                    Reach::Connected => status::SUCCESS,
+                    _ => status::ERROR,
+                },
+                message: context.webhdfs_url.get().cloned(),
+                ..Response::default()
+            }),
+            other => {
+                let why = format!("DataTransfer operation {other} is not supported");
+                return Err(Failure::Status(status::UNSUPPORTED, why));
+            }
+        })
     }
 
     async fn respond(&mut self, response: Response) -> io::Result<()> {
@@ -147,27 +180,32 @@ async fn authorize(
     context: &Context,
     header: &BaseHeader,
     epoch: Option<u64>,
-) -> Result<Ino, Failure> {
+) -> Result<Version, Failure> {
     let foreign = || {
         Failure::Status(
             status::INVALID,
             "the block was not issued by a boomfs gateway".to_owned(),
         )
     };
-    let ino = header.block.ino().ok_or_else(foreign)?;
+    let version = header.block.version().ok_or_else(foreign)?;
     if context.own.simple {
-        return Ok(ino);
+        return Ok(version);
     }
     let invalid = || {
+        context
+            .metrics
+            .refused_logins
+            .fetch_add(1, Ordering::Relaxed);
         Failure::Status(
             status::BAD_TOKEN,
             "the block token is invalid, expired or revoked".to_owned(),
         )
     };
     let token = header.token.as_ref().ok_or_else(invalid)?;
-    let id = tokens::claimed_credential(token, ino, epoch, context.now_ms()).ok_or_else(invalid)?;
+    let id = tokens::claimed_credential(token, version.ino, epoch, context.now_ms())
+        .ok_or_else(invalid)?;
     match context.accounts.credential(id).await {
-        Ok(credential) if tokens::is_genuine(token, &credential) => Ok(ino),
+        Ok(credential) if tokens::is_genuine(token, &credential) => Ok(version),
         Err(error) if error.is_standby() => Err(Failure::Status(status::ERROR, error.message)),
         _ => Err(invalid()),
     }

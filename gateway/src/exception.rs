@@ -10,6 +10,7 @@ pub mod class {
     pub const EXISTS: &str = "org.apache.hadoop.fs.FileAlreadyExistsException";
     pub const FILE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException";
     pub const ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
+    pub const ILLEGAL_PARAMETER: &str = "java.lang.IllegalArgumentException";
     pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
     pub const INVALID_TOKEN: &str = "org.apache.hadoop.security.token.SecretManager$InvalidToken";
     pub const IO: &str = "java.io.IOException";
@@ -23,7 +24,9 @@ pub mod class {
     pub const NO_SUCH_PROTOCOL: &str = "org.apache.hadoop.ipc.RpcNoSuchProtocolException";
     pub const PARENT_NOT_DIRECTORY: &str = "org.apache.hadoop.fs.ParentNotDirectoryException";
     pub const RPC_SERVER: &str = "org.apache.hadoop.ipc.RpcServerException";
+    pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
     pub const SASL: &str = "javax.security.sasl.SaslException";
+    pub const SECURITY: &str = "java.lang.SecurityException";
     pub const SPACE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException";
     pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
     pub const UNSUPPORTED: &str = "java.lang.UnsupportedOperationException";
@@ -66,6 +69,19 @@ impl Exception {
         matches!(self.errno, errno::ENOENT | errno::ENOTDIR)
     }
 
+    /// HDFS reports a file in the middle of a path as a missing path.
+    pub(crate) fn or_not_found(self) -> Exception {
+        match self.is_missing() {
+            true => self.into_class(class::NOT_FOUND),
+            false => self,
+        }
+    }
+
+    /// Whether a command was refused, so that the namespace may explain why.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.errno != 0 && !self.is_standby()
+    }
+
     /// Whether the client should try another gateway.
     pub(crate) fn is_standby(&self) -> bool {
         self.class == class::STANDBY
@@ -97,12 +113,20 @@ impl From<Error> for Exception {
             errno::ENOTEMPTY => class::NOT_EMPTY,
             errno::EBUSY => class::BEING_CREATED,
             errno::ENOLCK => class::LEASE_EXPIRED,
+            errno::EDQUOT if error.to_string().contains(" bytes)") => class::SPACE_QUOTA,
             errno::EDQUOT => class::FILE_QUOTA,
             errno::ENAMETOOLONG => class::NAME_TOO_LONG,
             _ => class::IO,
         };
         Exception {
-            errno: error.errno(),
+            // A wait that has timed out must not pass for a refusal, which some calls report as `false`.
+            errno: match error {
+                Error::Data {
+                    errno: errno::EBUSY,
+                    ..
+                } => errno::ETIMEDOUT,
+                _ => error.errno(),
+            },
             ..Exception::new(class, error.to_string())
         }
     }

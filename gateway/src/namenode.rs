@@ -1,21 +1,31 @@
 //! The calls of `ClientProtocol`, the interface of an HDFS NameNode.
 
-mod acl;
-mod attributes;
+pub mod acl;
+pub mod attributes;
 mod call;
-mod cluster;
-mod concat;
-mod locations;
-mod namespace;
-mod status;
-mod usage;
-mod writing;
-mod xattr;
+pub mod cluster;
+pub mod concat;
+pub mod delegation;
+mod entries;
+mod links;
+pub mod listing;
+pub mod locations;
+pub mod namespace;
+mod paths;
+pub mod pipelines;
+pub mod policies;
+pub mod rename;
+pub mod status;
+pub mod usage;
+pub mod writing;
+pub mod xattr;
 
-pub use call::{Call, User};
+pub use call::Call;
+pub use links::Links;
+pub use paths::check_new_name;
 
 use crate::exception::{Exception, Result, class};
-use crate::proto::namenode::{LastPage, Number, Text};
+use crate::proto::namenode::{LastPage, Number};
 use crate::rpc::frame::{self, Fatal};
 use boomfs_io::Boxed;
 use bytes::Bytes;
@@ -23,6 +33,22 @@ use prost::Message;
 
 /// A call in progress. Its result is a delimited message.
 type Running<'a> = Boxed<'a, Result<Vec<u8>>>;
+
+/// Whether the failure of a call would end a file that the client has open.
+pub fn continues_open_file(method: &str) -> bool {
+    matches!(
+        method,
+        "addBlock"
+            | "abandonBlock"
+            | "getAdditionalDatanode"
+            | "updateBlockForPipeline"
+            | "updatePipeline"
+            | "fsync"
+            | "complete"
+            | "renewLease"
+            | "getBlockLocations"
+    )
+}
 
 /// Decodes a call's arguments and starts it.
 pub fn dispatch<'a>(
@@ -42,15 +68,19 @@ pub fn dispatch<'a>(
         "getFileLinkInfo" => run!(status::file_info, false),
         "getLocatedFileInfo" => run!(status::located_file_info),
         "getLinkTarget" => run!(status::link_target),
-        "getListing" => run!(status::listing),
+        "getListing" => {
+            let request = frame::take(&mut arguments)?;
+            Box::pin(async move { listing::encoded(call, &request).await })
+        }
         "getPreferredBlockSize" => run!(status::block_size),
         "checkAccess" => run!(status::check_access),
         "getBlockLocations" => run!(locations::block_locations),
 
         "create" => run!(writing::create),
         "append" => run!(writing::append),
-        "addBlock" => run!(writing::add_block),
-        "updateBlockForPipeline" => run!(writing::update_block),
+        "addBlock" => run!(pipelines::add_block),
+        "getAdditionalDatanode" => run!(pipelines::add_datanode),
+        "updateBlockForPipeline" => run!(pipelines::update_block),
         "fsync" => run!(writing::fsync),
         "complete" => run!(writing::complete),
         "renewLease" => run!(writing::renew_lease),
@@ -61,8 +91,8 @@ pub fn dispatch<'a>(
 
         "mkdirs" => run!(namespace::mkdirs),
         "delete" => run!(namespace::delete),
-        "rename" => run!(namespace::rename),
-        "rename2" => run!(namespace::rename2),
+        "rename" => run!(rename::rename),
+        "rename2" => run!(rename::rename2),
         "createSymlink" => run!(namespace::symlink),
 
         "setPermission" => run!(attributes::set_permission),
@@ -88,24 +118,29 @@ pub fn dispatch<'a>(
         "getFsReplicatedBlockStats" => run!(cluster::block_stats),
         "getDatanodeReport" => run!(cluster::datanode_report),
         "setSafeMode" => run!(cluster::safe_mode),
-        "getStoragePolicy" | "getStoragePolicies" => run!(cluster::storage_policy),
+        "listCorruptFileBlocks" => run!(cluster::corrupt_files),
+        "getEnclosingRoot" => run!(cluster::enclosing_root),
+
+        "getStoragePolicies" => run!(policies::all),
+        "getStoragePolicy" => run!(policies::get),
+        "setStoragePolicy" => run!(policies::set),
+        "unsetStoragePolicy" => run!(policies::unset),
+        "satisfyStoragePolicy" => run!(policies::satisfy),
+        "getDelegationToken" => run!(delegation::issue),
+        "renewDelegationToken" => run!(delegation::renew),
+        "cancelDelegationToken" => run!(delegation::cancel),
 
         // A virtual block has no state to abandon, update or mark as corrupt, and reads are never stale.
         "abandonBlock" | "updatePipeline" | "reportBadBlocks" | "msync" => {
             constant(Ok(().encode_length_delimited_to_vec()))
         }
         // Clients ask for these in ordinary use. An empty result means that the feature is not in use.
-        "getDelegationToken"
-        | "getDataEncryptionKey"
+        "getDataEncryptionKey"
         | "getEZForPath"
         | "getErasureCodingPolicy"
         | "getErasureCodingPolicies"
         | "getSnapshottableDirListing" => constant(Ok(().encode_length_delimited_to_vec())),
         "listEncryptionZones" => constant(Ok(LastPage::default().encode_length_delimited_to_vec())),
-        "getEnclosingRoot" => constant(Ok(Text {
-            text: "/".to_owned(),
-        }
-        .encode_length_delimited_to_vec())),
         // Every gateway is active.
         "getHAServiceState" => constant(Ok(Number { value: 1 }.encode_length_delimited_to_vec())),
         _ => {

@@ -5,7 +5,7 @@ mod writer;
 
 pub use writer::Writer;
 
-use crate::data::packet::{CRC32C, Packet, read_delimited};
+use crate::data::packet::{Packet, read_delimited};
 use crate::exception::{Exception, Result, class};
 use crate::proto::data::{self, BaseHeader, ClientHeader, ReadBlock, Response};
 use crate::proto::namenode::{
@@ -25,7 +25,7 @@ use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
 
-/// How long a gateway may be silent before the client turns to another.
+/// The default of [`Probe::with_timeout`], and the time limit for connecting.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// The attempts of a call or a read, and the pause between them.
 const ATTEMPTS: (i32, Duration) = (300, Duration::from_millis(100));
@@ -39,6 +39,8 @@ pub struct Probe {
     credential: Credential,
     id: Vec<u8>,
     calls: i32,
+    /// How long a gateway may be silent before the client turns to another.
+    timeout: Duration,
     /// The connection to the first of `gateways`.
     connection: Option<Socket>,
     /// The number of repeated calls and recovered pipelines.
@@ -58,13 +60,20 @@ impl Probe {
             credential,
             id,
             calls: 0,
+            timeout: TIMEOUT,
             connection: None,
             retries: 0,
         }
     }
 
+    /// Sets how long a gateway may be silent. Hadoop's client waits for over a minute.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Probe {
+        Probe { timeout, ..self }
+    }
+
     fn name(&self) -> String {
-        format!("probe-{}", digest::hex(&self.id))
+        format!("DFSClient_probe-{}", digest::hex(&self.id))
     }
 
     fn header(&self, call_id: i32, attempt: i32) -> RequestHeader {
@@ -193,7 +202,7 @@ impl Probe {
                 };
                 last = match self
                     .io
-                    .timeout(TIMEOUT, once)
+                    .timeout(self.timeout, once)
                     .await
                     .unwrap_or_else(|late| Err(late.into()))
                 {
@@ -280,7 +289,7 @@ impl Probe {
                 let mut data = Vec::new();
                 for block in &reply.locations.blocks {
                     self.io
-                        .timeout(TIMEOUT, self.read_block(block, &mut data))
+                        .timeout(self.timeout, self.read_block(block, &mut data))
                         .await??;
                 }
                 Ok::<_, io::Error>(data)
@@ -299,12 +308,13 @@ impl Probe {
             length: block.block.length,
             send_checksums: None,
         };
-        let mut socket = self
+        let (mut socket, response) = self
             .open_data(block.nodes.first(), data::op::READ, &request)
             .await?;
+        let checksum = response.read.unwrap_or_default().checksum;
         loop {
             let packet = Packet::read(&mut socket).await?;
-            if !packet.is_intact(&CRC32C) {
+            if !packet.is_intact(&checksum) {
                 return Err(io::Error::other("checksum error"));
             }
             data.extend(packet.data);
@@ -330,7 +340,7 @@ impl Probe {
         node: Option<&Datanode>,
         op: u8,
         request: &impl Message,
-    ) -> io::Result<Socket> {
+    ) -> io::Result<(Socket, Response)> {
         let id = &node
             .ok_or_else(|| io::Error::other("all gateways have failed"))?
             .id;
@@ -341,7 +351,7 @@ impl Probe {
             .write_all(&[&data::VERSION.to_be_bytes()[..], &[op], &request].concat())
             .await?;
         match read_delimited::<Response>(&mut socket).await? {
-            response if response.status == data::status::SUCCESS => Ok(socket),
+            response if response.status == data::status::SUCCESS => Ok((socket, response)),
             response => Err(io::Error::other(response.message().to_owned())),
         }
     }

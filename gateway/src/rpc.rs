@@ -4,18 +4,20 @@ pub mod digest;
 pub mod frame;
 mod handshake;
 
+use crate::accounts::Login;
 use crate::context::{Context, HANDSHAKE_TIMEOUT};
 use crate::exception::{Exception, class};
-use crate::namenode::{self, Call};
+use crate::namenode::{self, Call, Links};
+use crate::peers::Reach;
 use crate::proto::rpc::{CLIENT_PROTOCOL, MethodHeader, PROTOBUF, RequestHeader, call, detail};
 use boomfs_io::{ConnectionSlot, ReadHalf, WriteHalf, address};
 use bytes::Bytes;
 use frame::Fatal;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use futures_util::{FutureExt, stream};
-use handshake::Login;
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
@@ -29,12 +31,14 @@ const IDLE: Duration = Duration::from_secs(3600);
 const SEND: Duration = Duration::from_secs(480);
 /// How long input is discarded after a fatal error, so that a TCP reset does not destroy the error.
 const LINGER: Duration = Duration::from_secs(2);
+/// How long a call that continues an open file waits for a leader, and the pause between its attempts.
+const OUTAGE_NS: u64 = 600_000_000_000;
+const RETRY: Duration = Duration::from_secs(1);
 
 struct Connection<'a> {
     context: &'a Context,
     login: Login,
-    /// The client's IP address.
-    client: &'a str,
+    links: Links,
     /// Stands in for the ID of a client that sends none.
     nonce: u64,
 }
@@ -49,7 +53,7 @@ pub async fn serve(
     let io = &context.io;
     let login = io.timeout(
         HANDSHAKE_TIMEOUT,
-        handshake::run(context, &mut input, &mut output),
+        handshake::run(context, &mut input, &mut output, address::split(peer).0),
     );
     let ended = match slot.during(login).await?? {
         Ok(login) => {
@@ -57,7 +61,7 @@ pub async fn serve(
             let connection = Connection {
                 context,
                 login,
-                client: address::split(peer).0,
+                links: Links::default(),
                 nonce: io.random_u64(),
             };
             connection.run(&mut input, &mut output).await
@@ -69,6 +73,10 @@ pub async fn serve(
         Err(Fatal::Io(error)) => Err(error),
         Err(Fatal::Reply { bytes, why }) => {
             tracing::info!(peer, "HDFS connection refused: {why}");
+            context
+                .metrics
+                .refused_logins
+                .fetch_add(1, Ordering::Relaxed);
             let farewell = async {
                 output.write_all(&bytes).await?;
                 output.shutdown().await?;
@@ -131,29 +139,57 @@ impl Connection<'_> {
             &header.client_id
         };
         let method: MethodHeader = frame::take(&mut request)?;
-        let user = match self.login.user(self.context).await {
-            Ok(user) => user,
-            Err(error) if error.is_standby() => return Ok(frame::response(&header, Err(error))),
-            Err(error) => return Err(Fatal::of_call(&header, error)),
-        };
         if method.protocol != CLIENT_PROTOCOL {
             let why = format!("Unknown protocol: {}", method.protocol);
+            let error = Exception::new(class::NO_SUCH_PROTOCOL, why);
+            return Ok(frame::response(&header, Err(error)));
+        }
+        let (context, method) = (self.context, method.method.as_str());
+        let (started_ns, call_id) = (context.io.mono_ns(), header.call_id.to_be_bytes());
+        let mut is_retry = header.retry_count.is_some_and(|count| count > 0);
+        if context.peers.reach.get() == Reach::CutOff {
+            let why = "this gateway cannot reach the NameNodes, but another can";
             return Ok(frame::response(
                 &header,
-                Err(Exception::new(class::NO_SUCH_PROTOCOL, why)),
+                Err(Exception::new(class::STANDBY, why)),
             ));
         }
-        let call = Call {
-            context: self.context,
-            user,
-            client: self.client,
-            identity: [client_id, &header.call_id.to_be_bytes(), &whole],
-            is_retry: header.retry_count.is_some_and(|count| count > 0),
-        };
-        let result = namenode::dispatch(&call, &method.method, request)?.await;
-        if let Err(error) = &result {
-            tracing::debug!(method.method, "HDFS call failed: {error}");
+        loop {
+            let result = match context.accounts.user(&self.login).await {
+                Ok(user) => {
+                    let call = Call {
+                        context,
+                        user: &user,
+                        client: &self.login.address,
+                        links: &self.links,
+                        identity: [client_id, &call_id, &whole],
+                        is_retry,
+                    };
+                    let result = namenode::dispatch(&call, method, request.clone())?.await;
+                    context.count_call(method, started_ns, &result);
+                    result
+                }
+                // A new connection lets the client use another token.
+                Err(error) if error.class == class::INVALID_TOKEN => {
+                    return Err(Fatal::of_call(&header, error));
+                }
+                Err(error) => {
+                    context
+                        .metrics
+                        .refused_logins
+                        .fetch_add((!error.is_standby()).into(), Ordering::Relaxed);
+                    Err(error)
+                }
+            };
+            let waits = result.as_ref().is_err_and(Exception::is_standby)
+                && namenode::continues_open_file(method)
+                && context.peers.reach.get() != Reach::CutOff
+                && context.io.mono_ns() - started_ns < OUTAGE_NS;
+            if !waits {
+                return Ok(frame::response(&header, result));
+            }
+            is_retry = true;
+            Box::pin(context.io.sleep(RETRY)).await;
         }
-        Ok(frame::response(&header, result))
     }
 }

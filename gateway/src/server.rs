@@ -1,22 +1,32 @@
 //! Starting and stopping a gateway, and accepting its connections.
 
 use crate::accounts::{Accounts, LocalAccounts};
-use crate::context::{Context, HANDSHAKE_TIMEOUT};
+use crate::cache::Cache;
+use crate::context::{Context, HANDSHAKE_TIMEOUT, SAFE_MODE_DELAY};
+use crate::metrics::Metrics;
+use crate::peers::{Peers, Reach};
 use crate::topology::Topology;
 use crate::writers::Writers;
-use crate::{data, proto, rpc};
+use crate::{data, proto, rpc, webhdfs};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
-use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots, address};
+use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots, address, watch};
 use boomfs_wire::GatewayInfo;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// How often the list of gateways and DataNodes is fetched.
 const REFRESH: Duration = Duration::from_secs(1);
 /// Connections that have not authenticated yet, in total and per address.
 const UNAUTHENTICATED: (usize, usize) = (4096, 1024);
+/// The pieces of 1 MiB that all transfers may fetch ahead.
+const READAHEAD: usize = 64;
+/// At shutdown, the time for telling idle writers of the restart, and that for ending the session.
+const FAREWELL: Duration = Duration::from_millis(200);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a gateway identifies HDFS clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +68,7 @@ pub enum StartError {
 /// A running gateway. Dropping it closes its connections.
 pub struct Gateway {
     context: Arc<Context>,
+    accepting: JoinSet<()>,
     tasks: JoinSet<()>,
 }
 
@@ -83,6 +94,12 @@ impl Gateway {
             accounts: Accounts::new(io.clone(), reader.clone(), config.local_accounts),
             writers: Writers::default(),
             topology: Mutex::new(Arc::new(Topology::new(&own, Vec::new(), Vec::new()))),
+            peers: Peers::new(),
+            safe_mode: Cache::new(SAFE_MODE_DELAY),
+            readahead: Arc::new(Semaphore::new(READAHEAD)),
+            metrics: Arc::default(),
+            webhdfs_url: OnceLock::new(),
+            is_stopping: watch::Sender::new(false),
             io,
             own,
             client,
@@ -106,8 +123,39 @@ impl Gateway {
             Arc::clone(&context),
             registered,
         )));
-        tasks.spawn(boomfs_io::boxed(accept(Arc::clone(&context), listener)));
-        Ok(Gateway { context, tasks })
+        let shared = Arc::clone(&context);
+        tasks.spawn(boomfs_io::boxed(async move {
+            shared.peers.run(&shared.io).await
+        }));
+        let mut accepting = JoinSet::new();
+        accepting.spawn(boomfs_io::boxed(accept(Arc::clone(&context), listener)));
+        Ok(Gateway {
+            context,
+            accepting,
+            tasks,
+        })
+    }
+
+    /// The routes of WebHDFS, for a server at `url` that supplies the `ConnectInfo<SocketAddr>` of each request.
+    pub fn webhdfs(&self, url: &str) -> axum::Router {
+        self.context.webhdfs_url.get_or_init(|| url.to_owned());
+        webhdfs::routes(Arc::clone(&self.context))
+    }
+
+    /// Its counters.
+    pub fn metrics(&self) -> Arc<Metrics> {
+        Arc::clone(&self.context.metrics)
+    }
+
+    /// A function that returns the number of files being written, and whether the leader is reachable.
+    pub fn monitor(&self) -> impl Fn() -> (usize, bool) + Send + Sync + use<> {
+        let context = Arc::clone(&self.context);
+        move || {
+            (
+                context.writers.count(),
+                context.peers.reach.get() == Reach::Connected,
+            )
+        }
     }
 
     /// The address that clients connect to.
@@ -125,11 +173,23 @@ impl Gateway {
     /// # Errors
     /// The NameNodes are unreachable.
     pub async fn shutdown(mut self) -> Result<(), boomfs_client::Error> {
+        let context = &self.context;
+        context.is_stopping.set(true);
+        self.accepting.join_next().await;
         self.tasks.shutdown().await;
         // Unacknowledged data belongs to the clients, which send it again.
-        match self.context.client.close().await {
-            Err(error) if error.errno() == errno::ETIMEDOUT => Err(error),
-            _ => Ok(()),
+        match context
+            .io
+            .timeout(CLOSE_TIMEOUT, context.client.close())
+            .await
+        {
+            Ok(Err(error)) if error.errno() == errno::ETIMEDOUT => Err(error),
+            Ok(_) => Ok(()),
+            Err(_) => Err(boomfs_client::Error::TimedOut {
+                what: "end the gateway's session".to_owned(),
+                within: CLOSE_TIMEOUT,
+                who: "the NameNodes or DataNodes are unreachable".to_owned(),
+            }),
         }
     }
 }
@@ -150,7 +210,15 @@ async fn refresh(
         .reader
         .read(&Caller::CHECKED, ReadOp::Gateways)
         .await?;
-    if let Answer::Gateways { gateways, sites } = answer {
+    if let Answer::Gateways {
+        mut gateways,
+        sites,
+    } = answer
+    {
+        let mut others = Vec::from_iter(gateways.iter().map(|gateway| gateway.addr.clone()));
+        others.retain(|addr| *addr != context.own.addr);
+        context.peers.note_answer(&context.io, others);
+        gateways.retain(|gateway| !context.peers.is_outdated(&gateway.addr));
         let topology = Topology::new(&context.own, gateways, sites);
         context.set_topology(topology.after(&context.topology()));
     }
@@ -170,7 +238,12 @@ async fn accept(context: Arc<Context>, listener: Listener) {
     let strangers = UnauthenticatedSlots::new(UNAUTHENTICATED.0, UNAUTHENTICATED.1);
     let mut connections = JoinSet::new();
     loop {
-        let (stream, peer) = match listener.accept().await {
+        let accepted = tokio::select! {
+            biased;
+            () = context.stopping() => break,
+            accepted = listener.accept() => accepted,
+        };
+        let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::error!("the gateway cannot accept connections: {error}");
@@ -179,6 +252,7 @@ async fn accept(context: Arc<Context>, listener: Listener) {
             }
         };
         while connections.try_join_next().is_some() {}
+        context.metrics.connections.fetch_add(1, Ordering::Relaxed);
         let (context, slot) = (Arc::clone(&context), strangers.take(&peer));
         connections.spawn(boomfs_io::boxed(async move {
             if let Err(error) = serve(&context, stream, &peer, slot).await {
@@ -186,6 +260,10 @@ async fn accept(context: Arc<Context>, listener: Listener) {
             }
         }));
     }
+    drop(listener);
+    let ended = async { while connections.join_next().await.is_some() {} };
+    let _ = context.io.timeout(FAREWELL, ended).await;
+    connections.shutdown().await;
 }
 
 /// Serves a connection with the protocol that its first byte selects.
@@ -196,12 +274,16 @@ async fn serve(
     mut slot: ConnectionSlot,
 ) -> std::io::Result<()> {
     let (input, output) = stream.into_split();
-    let mut input = BufReader::new(input);
+    let mut input = BufReader::with_capacity(16 << 10, input);
     let first = context.io.timeout(HANDSHAKE_TIMEOUT, input.fill_buf());
     let [high, _] = proto::data::VERSION.to_be_bytes();
     match slot.during(first).await???.first() {
         None => Ok(()),
         Some(byte) if *byte == high => data::serve(context, input, output, slot).await,
-        Some(_) => rpc::serve(context, input, output, peer, slot).await,
+        Some(_) => tokio::select! {
+            biased;
+            served = rpc::serve(context, input, output, peer, slot) => served,
+            () = context.stopping() => Ok(()),
+        },
     }
 }

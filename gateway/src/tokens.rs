@@ -1,15 +1,34 @@
 //! Hadoop's two kinds of tokens. A delegation token authenticates a client's calls. A block token carries the result of
 //! a permission check to the gateway that serves the data.
 
-use crate::block::pool;
 use crate::proto::rpc::{BlockTokenIdentifier, Token};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use boomfs_client::Ino;
 use boomfs_io::mac::MacKey;
 use boomfs_wire::Credential;
+use md5::{Digest, Md5};
 use prost::Message;
+
+pub const POOL: &str = "BP-boomfs-";
 
 /// The lifetime of a block token, as in HDFS. Clients fetch a new one when it is refused.
 const BLOCK_TOKEN_MS: u64 = 10 * 3600 * 1000;
+
+/// The kinds of delegation tokens for `hdfs://`, `webhdfs://` and `swebhdfs://`. They differ only in this label.
+pub const HDFS: &str = "HDFS_DELEGATION_TOKEN";
+const WEBHDFS: &str = "WEBHDFS delegation";
+const SWEBHDFS: &str = "SWEBHDFS delegation";
+/// The bits of a token's ID that fit the sequence number of an identifier. The rest are in the ID of the master key.
+const SEQUENCE_BITS: u32 = 31;
+
+/// The kind of token and the `host:port` of a WebHDFS URL.
+pub fn web_service(url: &str) -> (&'static str, &str) {
+    match url.strip_prefix("https://") {
+        Some(authority) => (SWEBHDFS, authority),
+        None => (WEBHDFS, url.trim_start_matches("http://")),
+    }
+}
 
 /// Appends a non-negative number in the variable-length format of Hadoop's `Writable`.
 fn put_number(out: &mut Vec<u8>, number: u64) {
@@ -44,7 +63,12 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend(text);
 }
 
-/// The identifier of a credential's delegation token. Clients parse it, so it has Hadoop's layout. The credential's ID
+fn take_text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(take_number(input)?).ok()?;
+    input.split_off(..length)
+}
+
+/// The identifier of a token that an administrator has issued. Clients parse it, so it has Hadoop's layout. The credential's ID
 /// does not fit the 32-bit sequence number, and takes the place of the renewer.
 pub fn identifier(credential: &Credential) -> Vec<u8> {
     let mut out = vec![0];
@@ -57,36 +81,96 @@ pub fn identifier(credential: &Credential) -> Vec<u8> {
     out
 }
 
-/// The credential ID in an [`identifier`].
-pub fn credential_id(identifier: &[u8]) -> Option<u64> {
-    let mut input = identifier.strip_prefix(&[0])?;
-    let mut text = || {
-        let length = usize::try_from(take_number(&mut input)?).ok()?;
-        input.split_off(..length)
-    };
-    let (_owner, id) = (text()?, text()?);
-    str::from_utf8(id).ok()?.parse().ok()
+/// The identifier of a token that a client has requested. Schedulers read its renewer and its dates.
+pub fn requested_identifier(
+    credential: &Credential,
+    renewer: &str,
+    real_user: &str,
+    now_ms: u64,
+) -> Vec<u8> {
+    let mut out = vec![0];
+    for text in [&credential.account.name, renewer, real_user] {
+        put_text(&mut out, text.as_bytes());
+    }
+    let (high, low) = (
+        credential.id >> SEQUENCE_BITS,
+        credential.id % (1 << SEQUENCE_BITS),
+    );
+    for number in [
+        now_ms,
+        credential.until_ns.unsigned_abs() / 1_000_000,
+        low,
+        high,
+    ] {
+        put_number(&mut out, number);
+    }
+    out
 }
 
-/// The contents of a Hadoop token file, with one copy of the token for each service name.
-pub fn token_file(credential: &Credential, password: &[u8], services: &[String]) -> Vec<u8> {
+/// The credential ID in either kind of identifier. Its other fields are not trusted.
+pub fn credential_id(identifier: &[u8]) -> Option<u64> {
+    let input = &mut identifier.strip_prefix(&[0])?;
+    let [_owner, renewer, _real_user] = [take_text(input)?, take_text(input)?, take_text(input)?];
+    let [_issued, _limit, low, high] = [(); 4].map(|()| take_number(input));
+    match high?.checked_mul(1 << SEQUENCE_BITS)?.checked_add(low?)? {
+        0 => str::from_utf8(renewer).ok()?.parse().ok(),
+        id => Some(id),
+    }
+}
+
+pub fn has_password(token: &Token, credential: &Credential) -> bool {
+    // Comparing hashes reveals nothing about the expected value through timing.
+    let secrets = credential.secrets.as_ref();
+    secrets.is_some_and(|secrets| Md5::digest(secrets.password) == Md5::digest(&token.password))
+}
+
+fn put_token(out: &mut Vec<u8>, token: &Token) {
+    for text in [
+        &token.identifier,
+        &token.password,
+        token.kind.as_bytes(),
+        token.service.as_bytes(),
+    ] {
+        put_text(out, text);
+    }
+}
+
+/// A token as WebHDFS sends it.
+pub fn to_url_string(token: &Token) -> String {
+    let mut out = Vec::new();
+    put_token(&mut out, token);
+    URL_SAFE_NO_PAD.encode(out)
+}
+
+/// The identifier and password in [`to_url_string`].
+pub fn from_url_string(text: &str) -> Option<Token> {
+    let bytes = URL_SAFE_NO_PAD
+        .decode(text.trim().trim_end_matches('='))
+        .ok()?;
+    let input = &mut bytes.as_slice();
+    Some(Token {
+        identifier: take_text(input)?.to_vec(),
+        password: take_text(input)?.to_vec(),
+        ..Token::default()
+    })
+}
+
+/// The contents of a Hadoop token file.
+pub fn token_file(tokens: &[Token]) -> Vec<u8> {
     let mut out = b"HDTS\0".to_vec();
-    put_number(&mut out, services.len() as u64);
-    let identifier = identifier(credential);
-    for service in services.iter().map(String::as_bytes) {
-        for text in [
-            service,
-            &identifier,
-            password,
-            b"HDFS_DELEGATION_TOKEN",
-            service,
-        ] {
-            put_text(&mut out, text);
-        }
+    put_number(&mut out, tokens.len() as u64);
+    for token in tokens {
+        put_text(&mut out, token.service.as_bytes());
+        put_token(&mut out, token);
     }
     // No secret keys.
     put_number(&mut out, 0);
     out
+}
+
+/// The pool ID of a file's blocks (`block.rs`).
+pub fn pool(ino: Ino) -> String {
+    format!("{POOL}{ino}")
 }
 
 fn block_key(credential: &Credential) -> Option<MacKey> {
@@ -170,6 +254,10 @@ mod tests {
         let identifier = identifier(&credential(1 << 40));
         assert_eq!(credential_id(&identifier), Some(1 << 40));
         assert_eq!(credential_id(&identifier[..205]), None);
+        for id in [1, 1 << 31, (1 << 40) + 5] {
+            let requested = requested_identifier(&credential(id), "77", "", 9);
+            assert_eq!(credential_id(&requested), Some(id));
+        }
     }
 
     #[test]

@@ -6,8 +6,8 @@ use boomfs_io::address;
 use boomfs_wire::{GatewayInfo, Site};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The gateways in a write pipeline. Only the first receives data; the client falls back to the others in turn.
-const PIPELINE: usize = 3;
+/// The locations of a range without replicas.
+const HOLE_LOCATIONS: usize = 3;
 /// For how many refreshes a gateway that is no longer listed remains a last fallback. A new leader lists only the
 /// gateways that have reconnected, and a pipeline without fallbacks would not survive the loss of its gateway.
 const ABSENT_REFRESHES: u32 = 10;
@@ -72,32 +72,73 @@ impl Topology {
         on_host.map(|(node, _)| *node).collect()
     }
 
-    fn as_datanode(&self, gateway: &GatewayInfo) -> Datanode {
+    fn as_datanode(&self, gateway: &GatewayInfo, suffix: &str) -> Datanode {
         let site = self.sites.values().find(|site| site.host == gateway.host);
         let rack = site.map_or("default-rack", |site| &site.rack);
-        datanode(
-            gateway,
-            format!("gateway-{}", gateway.addr),
-            &gateway.host,
-            rack,
-        )
+        let uuid = format!("gateway-{}{suffix}", gateway.addr);
+        datanode(gateway, uuid, &gateway.host, rack)
     }
 
-    /// A pipeline for a client at the address `client`. It starts with a gateway on the client's machine, or else with
-    /// one that depends on `seed`. Gateways that the client has excluded come last.
-    pub fn pipeline(&self, client: &str, exclude: &[Datanode], seed: u64) -> Vec<Datanode> {
+    /// The gateways for a client at the address `client`. The first is on the client's machine, or else depends on `seed`.
+    /// Those that the client has excluded come last.
+    fn ordered(&self, client: &str, exclude: &[Datanode], seed: u64) -> Vec<&GatewayInfo> {
         let mut gateways: Vec<_> = self.gateways.iter().collect();
         gateways.rotate_left(seed as usize % self.gateways.len());
         gateways.sort_by_cached_key(|gateway| {
-            let uuid = format!("gateway-{}", gateway.addr);
-            let is_excluded = exclude.iter().any(|node| node.id.uuid == uuid);
-            (is_excluded, address::split(&gateway.addr).0 != client)
+            let is_it = |node: &Datanode| {
+                address::join(&node.id.ip, &node.id.port.to_string()) == gateway.addr
+            };
+            (
+                exclude.iter().any(is_it),
+                address::split(&gateway.addr).0 != client,
+            )
         });
+        gateways.extend(self.absent.iter().map(|(gateway, _)| gateway));
         gateways
-            .into_iter()
-            .chain(self.absent.iter().map(|(gateway, _)| gateway))
-            .take(PIPELINE)
-            .map(|gateway| self.as_datanode(gateway))
+    }
+
+    /// A write pipeline. Only the first gateway receives data; the client falls back to the others in turn. A gateway is
+    /// repeated under another ID if there are too few, so that the client can return to it after a restart.
+    pub fn pipeline(
+        &self,
+        client: &str,
+        exclude: &[Datanode],
+        seed: u64,
+        length: usize,
+    ) -> Vec<Datanode> {
+        let gateways = self.ordered(client, exclude, seed);
+        let member = |(place, gateway): (usize, &&GatewayInfo)| match place < gateways.len() {
+            true => self.as_datanode(gateway, ""),
+            false => self.as_datanode(gateway, &format!("#{place}")),
+        };
+        gateways
+            .iter()
+            .cycle()
+            .take(length)
+            .enumerate()
+            .map(member)
+            .collect()
+    }
+
+    /// A pipeline to replace a failed one. It starts with this gateway, which is known to work. Every ID ends with `label`.
+    pub fn replacement(
+        &self,
+        client: &str,
+        seed: u64,
+        length: usize,
+        label: &str,
+    ) -> Vec<Datanode> {
+        let mut gateways = self.ordered(client, &[], seed);
+        gateways.sort_by_key(|gateway| Some(*gateway) != self.gateways.first());
+        let member = |(place, gateway): (usize, &&GatewayInfo)| {
+            self.as_datanode(gateway, &format!("#{place}{label}"))
+        };
+        gateways
+            .iter()
+            .cycle()
+            .take(length)
+            .enumerate()
+            .map(member)
             .collect()
     }
 
@@ -121,13 +162,13 @@ impl Topology {
     }
 
     /// One location per replica: first those on the client's machine, then those whose host has a gateway. A range
-    /// without replicas, such as a hole, gets a pipeline's gateways.
+    /// without replicas, such as a hole, gets a few gateways.
     pub fn locations(&self, client: &str, replicas: &[NodeId], seed: u64) -> Vec<Datanode> {
         let mut found: Vec<_> = (replicas.iter().zip(seed as usize % 1024..))
             .filter_map(|(node, seed)| self.replica(*node, seed))
             .collect();
         if found.is_empty() {
-            return self.pipeline(client, &[], seed);
+            return self.pipeline(client, &[], seed, HOLE_LOCATIONS.min(self.gateways.len()));
         }
         let first = (seed >> 10) as usize % found.len();
         found.rotate_left(first);
@@ -165,13 +206,13 @@ mod tests {
     #[test]
     fn a_pipeline_starts_on_the_clients_machine_unless_that_gateway_failed() {
         for seed in 0..4 {
-            let pipeline = topology().pipeline("b-ip", &[], seed);
+            let pipeline = topology().pipeline("b-ip", &[], seed, 3);
             let mut hosts: Vec<_> = pipeline.iter().map(|node| node.id.host.as_str()).collect();
             assert_eq!(hosts[0], "b");
             hosts.sort_unstable();
             assert_eq!(hosts, ["a", "b", "c"]);
             assert_eq!(
-                topology().pipeline("b-ip", &pipeline[..1], seed)[2],
+                topology().pipeline("b-ip", &pipeline[..1], seed, 3)[2],
                 pipeline[0]
             );
         }
@@ -183,14 +224,14 @@ mod tests {
         let own = current.gateways[0].clone();
         for refresh in 1..=ABSENT_REFRESHES + 1 {
             current = Topology::new(&own, Vec::new(), Vec::new()).after(&current);
-            let pipeline = current.pipeline("b-ip", &[], 1);
+            let pipeline = current.pipeline("b-ip", &[], 1, 3);
             let hosts = String::from_iter(pipeline.iter().map(|node| node.id.host.as_str()));
             assert_eq!(
                 hosts,
                 if refresh <= ABSENT_REFRESHES {
                     "abc"
                 } else {
-                    "a"
+                    "aaa"
                 }
             );
         }

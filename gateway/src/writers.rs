@@ -44,6 +44,10 @@ impl Writers {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn count(&self) -> usize {
+        self.files().len()
+    }
+
     /// Stops the file's current write and waits for it to end. `None` if that write has a later epoch.
     pub async fn acquire(&self, ino: Ino, epoch: u64) -> Option<WriteGuard<'_>> {
         let (superseded, _running) = oneshot::channel();

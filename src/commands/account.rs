@@ -6,7 +6,8 @@ use crate::errors::usage;
 use crate::host::users;
 use crate::options::{ClusterOptions, parse};
 use crate::{connection, output};
-use boomfs_client::{Caller, Client, Op};
+use anyhow::bail;
+use boomfs_client::{Answer, Caller, Client, Op, ReadOp};
 use boomfs_wire::NameOrId;
 use serde_json::json;
 
@@ -46,6 +47,26 @@ enum Command {
         #[command(flatten)]
         cluster: ClusterOptions,
     },
+    /// Let a user act for others, as a Hadoop proxy user; this replaces its earlier lists
+    #[command(group = clap::ArgGroup::new("allowed").required(true).multiple(true).args(["users", "groups", "none"]))]
+    Proxy {
+        /// User name
+        name: String,
+        /// Comma-separated users that it may act for; '*' stands for all but superusers
+        #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse::name)]
+        users: Vec<String>,
+        /// Comma-separated groups whose members it may act for, except superusers
+        #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse::name)]
+        groups: Vec<String>,
+        /// Comma-separated IP addresses or networks, such as 10.1.0.0/16, from which it may do so [default: all]
+        #[arg(long, value_name = "NETWORK", value_delimiter = ',', value_parser = network)]
+        hosts: Vec<String>,
+        /// Let it act for nobody
+        #[arg(long, conflicts_with_all = ["users", "groups", "hosts"])]
+        none: bool,
+        #[command(flatten)]
+        cluster: ClusterOptions,
+    },
     /// Remove a user and revoke its tokens; its files keep their UID
     Remove {
         /// User name, or with --group a group name
@@ -66,9 +87,15 @@ enum Command {
     },
 }
 
+fn network(text: &str) -> Result<String, &'static str> {
+    boomfs_gateway::parse_network(text)
+        .ok_or("must be an IP address or a network such as 10.1.0.0/16")
+}
+
 pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let (Command::Add { cluster, .. }
     | Command::AddGroup { cluster, .. }
+    | Command::Proxy { cluster, .. }
     | Command::Remove { cluster, .. }
     | Command::List { cluster, .. }) = &command;
     let client = connection::connect(cluster, "account").await?;
@@ -105,6 +132,26 @@ async fn execute(client: &Client, command: Command) -> anyhow::Result<()> {
         Command::AddGroup { name, gid, .. } => {
             let gid = Some(gid.map_or_else(|| users::gid(&name), Ok)?);
             Op::SetGroup { name, gid }
+        }
+        Command::Proxy {
+            name,
+            users,
+            groups,
+            hosts,
+            ..
+        } => {
+            for group in &groups {
+                let by = NameOrId::Name(group.clone());
+                if client.read(&ADMIN, ReadOp::FindGroup { by }).await? == Answer::Group(None) {
+                    bail!("there is no group {group}; add it with `boomfs account add-group`");
+                }
+            }
+            Op::SetProxyUser {
+                name,
+                users,
+                groups,
+                networks: hosts,
+            }
         }
         Command::Remove {
             name, group: true, ..

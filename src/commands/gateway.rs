@@ -1,10 +1,12 @@
 //! `boomfs gateway`: serves HDFS clients.
 
 use crate::host::{self, Signals, users};
-use crate::options::hdfs::{self, Security};
+use crate::http::{self, metrics};
+use crate::options::hdfs::{self, Security, WebHdfs};
 use crate::options::{self, ClusterOptions, parse};
 use crate::{connection, credentials, discovery, output};
 use boomfs_gateway::{Config, Gateway};
+use boomfs_io::keyring;
 use boomfs_wire::role;
 
 #[derive(clap::Args, Debug)]
@@ -28,6 +30,10 @@ pub struct Args {
     cluster: ClusterOptions,
     #[command(flatten)]
     security: Security,
+    #[command(flatten)]
+    web: WebHdfs,
+    #[command(flatten)]
+    http: http::Endpoint,
 }
 
 /// Serves until a signal arrives.
@@ -61,8 +67,23 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         })?,
     };
     credentials::spawn_renewal(&io, files, gateway.namenodes_source());
-    output::ready(&format!("ready: gateway on hdfs://{}", gateway.addr()));
-    let signal = signals.next().await;
-    tracing::info!(signal, "stopping");
-    Ok(gateway.shutdown().await?)
+    let served = async {
+        let directory = keyring::default_dir();
+        let web = args.web.start(&gateway, &directory).await?;
+        let server = args
+            .http
+            .start(&directory, metrics::gateway(&gateway))
+            .await?;
+        output::ready(&format!(
+            "ready: gateway on hdfs://{}{}{}",
+            gateway.addr(),
+            hdfs::announcement(web.as_ref()),
+            http::announcement(server.as_ref())
+        ));
+        let signal = signals.next().await;
+        tracing::info!(signal, "stopping");
+        anyhow::Ok(())
+    };
+    let served = served.await;
+    served.and(gateway.shutdown().await.map_err(Into::into))
 }

@@ -7,9 +7,12 @@ use crate::options::{ClusterOptions, hdfs, parse};
 use crate::{connection, discovery, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp};
-use boomfs_gateway::client_config::ClientConfig;
+use boomfs_gateway::client_config::{ClientConfig, webhdfs_token};
+use boomfs_io::address;
 use boomfs_wire::{Credential, NameOrId};
+use std::collections::BTreeSet;
 use std::io::Write;
+use std::net::ToSocketAddrs;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
@@ -34,7 +37,7 @@ enum Command {
 
 #[derive(clap::Args, Debug)]
 struct Configure {
-    /// Directory for core-site.xml, hdfs-site.xml, boomfs.token and env.sh; created if missing
+    /// Directory for core-site.xml, hdfs-site.xml, env.sh and the token files; created if missing
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Account that the token acts as; a user of this machine is added if necessary [default: the current user]
@@ -49,6 +52,9 @@ struct Configure {
     /// Comma-separated gateway addresses [default: the running gateways]
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = hdfs::address)]
     gateways: Vec<String>,
+    /// Comma-separated URLs under which Java clients reach WebHDFS [default: those that the gateways report]
+    #[arg(long, value_name = "URL", value_delimiter = ',', value_parser = webhdfs_url)]
+    webhdfs_urls: Vec<String>,
     /// Replace existing files in DIR
     #[arg(long)]
     force: bool,
@@ -66,7 +72,40 @@ fn nameservice(text: &str) -> Result<String, String> {
     }
 }
 
-const FILES: [&str; 4] = ["core-site.xml", "hdfs-site.xml", "env.sh", "boomfs.token"];
+fn webhdfs_url(text: &str) -> Result<String, &'static str> {
+    match text.trim_end_matches('/').split_once("://") {
+        Some((scheme @ ("http" | "https"), authority))
+            if address::split(authority)
+                .1
+                .is_some_and(|port| port.parse::<u16>().is_ok()) =>
+        {
+            Ok(format!("{scheme}://{authority}"))
+        }
+        _ => Err("must be http://HOST:PORT or https://HOST:PORT"),
+    }
+}
+
+/// The WebHDFS URLs by name and by IP address, under which Java looks for a token.
+async fn webhdfs_urls(client: &Client, args: &Configure, gateways: &[String]) -> Vec<String> {
+    let mut urls = BTreeSet::from_iter(args.webhdfs_urls.clone());
+    for gateway in gateways.iter().filter(|_| args.webhdfs_urls.is_empty()) {
+        urls.extend(boomfs_gateway::webhdfs_url(client.io().0, gateway).await);
+    }
+    for url in urls.clone() {
+        let (scheme, authority) = url.split_once("://").unwrap_or_default();
+        let addrs = authority.to_socket_addrs().into_iter().flatten();
+        urls.extend(addrs.map(|addr| format!("{scheme}://{addr}")));
+    }
+    urls.into_iter().collect()
+}
+
+const FILES: [&str; 5] = [
+    "core-site.xml",
+    "hdfs-site.xml",
+    "env.sh",
+    "boomfs.token",
+    "webhdfs.token",
+];
 
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let (Command::Config(Configure { cluster, .. }) | Command::Revoke { cluster, .. }) =
@@ -147,10 +186,11 @@ async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
         true => None,
         false => Some(issue(client, args).await?),
     };
-    let [core, hdfs, env, token] = FILES.map(|name| format!("{dir}/{name}"));
+    let [core, hdfs, env, token, web_token] = FILES.map(|name| format!("{dir}/{name}"));
     let config = ClientConfig {
         nameservice: &args.nameservice,
         gateways: &gateways,
+        webhdfs: &webhdfs_urls(client, args, &gateways).await,
         token_file: credential.as_ref().map(|_| token.as_str()),
         replication: client.replication(),
         block_size: client.block_size(),
@@ -168,6 +208,11 @@ async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
             &config
                 .tokens(credential)
                 .context("the cluster cannot issue tokens")?,
+            0o600,
+        )?;
+        write(
+            &web_token,
+            webhdfs_token(credential).unwrap_or_default().as_bytes(),
             0o600,
         )?;
         exports += &export("HADOOP_TOKEN_FILE_LOCATION", &token);

@@ -89,6 +89,8 @@ pub struct Args {
     hdfs_advertise: Option<String>,
     #[command(flatten)]
     hdfs_security: hdfs::Security,
+    #[command(flatten)]
+    web: hdfs::WebHdfs,
 }
 
 /// Runs the cluster until a signal arrives or it is unmounted. If a component fails to start, the others are stopped.
@@ -137,9 +139,15 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The address of the gateway, if there is to be one. For WebHDFS alone, it takes a free port.
+fn hdfs_address(args: &Args) -> Option<String> {
+    let implied = || args.web.is_on().then(|| "127.0.0.1:0".to_owned());
+    args.hdfs.clone().or_else(implied)
+}
+
 /// Checks the HDFS options. `None` if there is to be no gateway.
 fn hdfs_auth(args: &Args) -> anyhow::Result<Option<Auth>> {
-    let Some(listen) = &args.hdfs else {
+    let Some(listen) = &hdfs_address(args) else {
         return Ok(None);
     };
     let auth = args.hdfs_security.check(listen, args.insecure)?;
@@ -154,7 +162,7 @@ async fn start_gateway(
     client: Config,
     running: &mut Components,
 ) -> anyhow::Result<String> {
-    let (Some(listen), Some(auth)) = (args.hdfs.clone(), hdfs_auth(args)?) else {
+    let (Some(listen), Some(auth)) = (hdfs_address(args), hdfs_auth(args)?) else {
         return Ok(String::new());
     };
     let config = boomfs_gateway::Config {
@@ -175,7 +183,9 @@ async fn start_gateway(
         Auth::Token => " (clients need a token from `boomfs hdfs config DIR`)",
         Auth::Simple => "",
     };
-    Ok(format!("\nhdfs: hdfs://{}{hint}", gateway.addr()))
+    running.webhdfs = args.web.start(gateway, &args.data).await?;
+    let web = hdfs::announcement(running.webhdfs.as_ref());
+    Ok(format!("\nhdfs: hdfs://{}{hint}{web}", gateway.addr()))
 }
 
 /// Starts an observer. It holds no metadata until a view or query needs some.
@@ -200,6 +210,7 @@ struct Components {
     client: Option<Client>,
     mount: Option<Mount>,
     gateway: Option<Gateway>,
+    webhdfs: Option<boomfs_console::FileServer>,
     observer: Option<Observer>,
     http: Option<boomfs_console::Server>,
 }
@@ -538,6 +549,7 @@ impl Components {
             .chain(datanodes)
             .chain(mount)
             .chain(observer)
+            .chain(self.gateway.iter().map(metrics::gateway))
             .collect()
     }
 
@@ -565,6 +577,7 @@ impl Components {
     async fn stop(&mut self, io: &Io, signals: &mut Signals) -> bool {
         (self.http, self.observer) = (None, None);
         let mut clean = true;
+        self.webhdfs = None;
         if let Some(gateway) = self.gateway.take() {
             let stopping = async move { gateway.shutdown().await.map_err(Into::into) };
             clean &= stop_step(io, signals, "stopping the HDFS gateway", stopping).await;

@@ -5,6 +5,7 @@ use boomfs_console::metrics::Sample::{self, Counter, Gauge, Histogram};
 use boomfs_console::metrics::{Snapshot, Source};
 use boomfs_datanode::DataNode;
 use boomfs_fuse_mount::{Mount, RequestStats};
+use boomfs_gateway::Gateway;
 use boomfs_io::Io;
 use boomfs_namenode::Server;
 use boomfs_observer::Observer;
@@ -119,6 +120,31 @@ pub fn observer(observer: &Observer) -> Source {
                 ("current", Gauge((view.state == "current").into()), "Whether the view is loaded and follows all partitions."),
                 ("rows", Gauge(view.rows as f64), "Rows of the view."),
                 ("state_bytes", Gauge(view.bytes as f64), "Memory of the view on all observers."),
+            ]);
+        }
+    })
+}
+
+/// The metrics of an HDFS gateway. The methods of WebHDFS are in capitals.
+#[rustfmt::skip]
+pub fn gateway(gateway: &Gateway) -> Source {
+    let (m, monitor, address) = (gateway.metrics(), gateway.monitor(), gateway.addr().to_owned());
+    Box::new(move |out| {
+        let (writers, has_leader) = monitor();
+        add(out, "gateway", &[("address", &address)], &[
+            ("has_leader", Gauge(has_leader.into()), "Whether the gateway can reach the leader."),
+            ("open_writes", Gauge(writers as f64), "Files whose data the gateway is receiving."),
+            ("connections", counter(&m.connections), "Connections accepted for hdfs:// clients."),
+            ("refused_logins", counter(&m.refused_logins), "Connections, calls and transfers refused for their user or token."),
+            ("read_bytes", counter(&m.read_bytes), "File data sent to clients."),
+            ("written_bytes", counter(&m.written_bytes), "File data received from clients."),
+            ("pipeline_recoveries", counter(&m.recoveries), "Write pipelines that clients recovered through this gateway."),
+        ]);
+        for (method, calls) in m.calls() {
+            add(out, "gateway", &[("address", &address), ("method", &method)], &[
+                ("calls", Counter(calls.total as f64), "Calls and WebHDFS requests that have ended."),
+                ("failed_calls", Counter(calls.failed as f64), "Those that ended with an exception."),
+                ("call_seconds", Counter(calls.time_ns as f64 / 1e9), "Time spent on them."),
             ]);
         }
     })

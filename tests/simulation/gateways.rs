@@ -128,7 +128,6 @@ async fn under_gateway_faults(world: &World) -> Result<u64> {
                 }
             }
         }
-        // A pipeline survives two failures, so each fault must meet a new one.
         fate.sleep(Duration::from_millis(1_500)).await;
     }
     stop.store(true, Ordering::Relaxed);
@@ -226,6 +225,70 @@ fn a_wrong_or_missing_password_is_refused() -> Result<()> {
             ensure!(refused.class.ends_with(class), "{refused}");
         }
         ensure!(!site.client_on("client").delete("/d").await?);
+        Ok(())
+    })
+}
+
+/// Starts a file on the gateway `gw0`, and cuts some gateways off from the NameNodes.
+async fn write_while_cut_off(site: &Site, gateways: &[&str], outage: Duration) -> Result<Duration> {
+    let mut client = site.client_on("gw0").with_timeout(Duration::from_secs(80));
+    let mut file = client.create("/log", 1 << 20).await?;
+    file.write(&mut client, b"before ", false).await?;
+    let cut = |is_cut| {
+        for (gateway, at) in gateways
+            .iter()
+            .flat_map(|gateway| (0..3).map(move |at| (gateway, at)))
+        {
+            site.world.partition(gateway, &site.group.host(at), is_cut);
+        }
+    };
+    cut(true);
+    let started = site.world.elapsed();
+    let write = async {
+        file.write(&mut client, b"during", false).await?;
+        anyhow::Ok(site.world.elapsed() - started)
+    };
+    let heal = async {
+        site.admin.sleep(outage).await;
+        cut(false);
+    };
+    let (waited, ()) = tokio::join!(write, heal);
+    file.close(&mut client).await?;
+    ensure!(client.read("/log").await? == b"before during");
+    waited
+}
+
+#[test]
+fn a_writer_waits_for_minutes_only_if_no_gateway_has_a_leader() -> Result<()> {
+    for (gateways, outage, expected) in [(&HOSTS[..], 200, 200..230), (&HOSTS[..1], 50, 10..45)] {
+        let world = World::new(4);
+        let waited = world.run(async {
+            let site = Site::start(&world).await?;
+            write_while_cut_off(&site, gateways, Duration::from_secs(outage)).await
+        })?;
+        ensure!(
+            expected.contains(&waited.as_secs()),
+            "{gateways:?}: {waited:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn an_open_file_survives_any_number_of_gateway_restarts() -> Result<()> {
+    let world = World::new(5);
+    world.run(async {
+        let mut site = Site::start(&world).await?;
+        let mut client = site.client_on("client");
+        let mut file = client.create("/log", 1 << 20).await?;
+        for turn in 0..40 {
+            file.write(&mut client, &[turn], false).await?;
+            site.crash_gateway(usize::from(turn) % HOSTS.len());
+            site.start_gateway(usize::from(turn) % HOSTS.len()).await?;
+        }
+        file.close(&mut client).await?;
+        ensure!(client.read("/log").await?.into_iter().eq(0..40));
+        ensure!(client.retries > 8, "only {} recoveries", client.retries);
         Ok(())
     })
 }

@@ -9,14 +9,14 @@ use prost::Message;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The bytes per checksum in data that the gateway sends: the default of HDFS, so that file checksums compare equal.
+/// The bytes per checksum in the checksum of a file: the default of HDFS, so that they compare equal.
 pub const CHUNK: usize = 512;
 /// The largest packet, as in HDFS.
 const PACKET: usize = 16 << 20;
 /// The largest message outside packets.
 const MESSAGE: usize = 64 << 10;
 
-/// The checksum of data that the gateway sends.
+/// The checksum that clients are told to write with.
 pub const CRC32C: Checksum = Checksum {
     kind: checksum::CRC32C,
     chunk: CHUNK as u32,

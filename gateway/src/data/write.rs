@@ -1,24 +1,32 @@
 //! Writing a block. The first gateway of a pipeline receives the data, and acknowledges for all of them.
 //!
 //! `hflush` has no mark on the wire: the client just waits for its acknowledgments. Packets are therefore committed in
-//! groups, while later ones are being received.
+//! groups, while later ones are being received. While a commit waits for a leader, heartbeats keep the client waiting.
 
 use super::packet::Packet;
 use super::{Connection, Failure, STALL_TIMEOUT};
 use crate::context::Context;
+use crate::peers::Reach;
 use crate::proto::data::{
     Ack, CLOSE_RECOVERY, HEARTBEAT, PacketHeader, Response, WriteBlock, status,
 };
 use crate::writers::WriteGuard;
 use boomfs_client::{FileWriter, Ino};
-use boomfs_io::{Io, ReadHalf, WriteHalf};
+use boomfs_io::{ReadHalf, WriteHalf};
 use prost::Message;
 use std::io;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::{SemaphorePermit, mpsc};
 
 /// The most unacknowledged packets of one write.
 const WINDOW: usize = 256;
+/// How often a waiting client gets a heartbeat. It gives up after a minute without any.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// A commit fails after so many intervals in which the cluster had a leader.
+const STALLED_INTERVALS: u32 = 9;
 
 impl WriteBlock {
     /// A client that recovers a pipeline names the new epoch beside the block's old one.
@@ -66,12 +74,13 @@ impl Connection<'_> {
                 writer: &writer,
                 request,
                 has_written: false,
+                is_idle: true,
             };
             let receiving = receiver.run(&mut self.input, &mut guard, sender);
             let nodes = 1 + request.targets.len();
             tokio::join!(
                 receiving,
-                acknowledge(&context.io, &mut self.output, &writer, nodes, received)
+                acknowledge(context, &mut self.output, &writer, nodes, received)
             )
             .1
         };
@@ -87,6 +96,8 @@ struct Receiver<'a, 'b> {
     writer: &'b FileWriter,
     request: &'b WriteBlock,
     has_written: bool,
+    /// The client has sent only heartbeats.
+    is_idle: bool,
 }
 
 impl<'a> Receiver<'a, '_> {
@@ -98,15 +109,21 @@ impl<'a> Receiver<'a, '_> {
         sender: mpsc::Sender<Received<'a>>,
     ) {
         loop {
-            let packet = tokio::select! {
+            let (context, is_idle) = (self.context, self.is_idle);
+            let receive = async {
+                let packet = context.io.timeout(STALL_TIMEOUT, Packet::read(input)).await;
+                self.buffer(packet.map_err(io::Error::from)??).await
+            };
+            let received = tokio::select! {
                 biased;
                 () = guard.superseded.closed() => return,
                 () = sender.closed() => return,
-                packet = self.context.io.timeout(STALL_TIMEOUT, Packet::read(input)) => packet,
-            };
-            let received = match packet.unwrap_or_else(|late| Err(late.into())) {
-                Ok(packet) => self.buffer(packet).await,
-                Err(error) => Err(error.into()),
+                // Java gives up after five recoveries without a write in between, unless they were announced. The
+                // announcement makes it pause for seconds, so a busy client gets none.
+                () = context.stopping(), if is_idle => {
+                    Err(Failure::Status(status::RESTARTING, "the gateway is stopping".to_owned()))
+                }
+                received = receive => received,
             };
             let continues = received.as_ref().is_ok_and(|(header, _)| !header.last);
             if sender.send(received).await.is_err() || !continues {
@@ -133,6 +150,7 @@ impl<'a> Receiver<'a, '_> {
         if header.seqno == HEARTBEAT {
             return Ok((header, permit));
         }
+        self.is_idle = false;
         let size = self.writer.size().await?;
         let offset = self
             .request
@@ -151,6 +169,8 @@ impl<'a> Receiver<'a, '_> {
             self.writer
                 .write_at(size, data.slice(repeated as usize..))
                 .await?;
+            let written = &self.context.metrics.written_bytes;
+            written.fetch_add(data.len() as u64 - repeated, Ordering::Relaxed);
             self.has_written = true;
         } else if header.sync == Some(true) && !self.has_written && size > 0 {
             // An earlier pipeline wrote the data. A writer syncs only blocks that it has changed.
@@ -164,7 +184,7 @@ impl<'a> Receiver<'a, '_> {
 
 /// Commits the packets that have arrived and acknowledges them, until the last one or an error.
 async fn acknowledge(
-    io: &Io,
+    context: &Context,
     output: &mut WriteHalf,
     writer: &FileWriter,
     nodes: usize,
@@ -175,9 +195,27 @@ async fn acknowledge(
         replies.splice(..1, [first]);
         Ack { seqno, replies }.encode_length_delimited_to_vec()
     };
-    let mut group = Vec::new();
+    let (io, mut group) = (&context.io, Vec::new());
     while received.recv_many(&mut group, WINDOW).await > 0 {
-        let (acks, failure) = match commit(writer, std::mem::take(&mut group)).await {
+        let mut committing = pin!(commit(writer, std::mem::take(&mut group)));
+        let mut stalled = 0;
+        let committed = loop {
+            if let Ok(committed) = io.timeout(HEARTBEAT_INTERVAL, &mut committing).await {
+                break committed;
+            }
+            let reach = context.peers.reach.get();
+            stalled += u32::from(reach == Reach::Connected);
+            if reach == Reach::CutOff || stalled == STALLED_INTERVALS {
+                let why = "the gateway cannot reach the leader or the DataNodes";
+                break Err(Failure::Status(status::ERROR, why.to_owned()));
+            }
+            io.timeout(
+                STALL_TIMEOUT,
+                output.write_all(&ack(HEARTBEAT, status::SUCCESS)),
+            )
+            .await??;
+        };
+        let (acks, failure) = match committed {
             Ok(seqnos) => (
                 seqnos
                     .into_iter()
@@ -191,7 +229,9 @@ async fn acknowledge(
         io.timeout(STALL_TIMEOUT, output.write_all(&acks)).await??;
         if let Some(why) = failure {
             // The protocol has no place for the message.
-            tracing::warn!(ino = %writer.ino(), "write for an HDFS client failed: {why}");
+            if !context.is_stopping.get() {
+                tracing::warn!(ino = %writer.ino(), "write for an HDFS client failed: {why}");
+            }
             break;
         }
     }

@@ -206,7 +206,9 @@ fn edit(
 
 pub async fn change(call: &Call<'_>, request: &ChangeAcl, change: Change) -> Result<()> {
     let path = &request.path;
-    let attr = call.resolve(path).await?;
+    let Some(attr) = call.resolve_changed(path).await? else {
+        return Ok(());
+    };
     let [access, default] = load(call, path, &attr).await?;
     let [given_access, given_default] = requested(call, request).await?;
     let new_access = edit(change, &access, &given_access, None)?;

@@ -8,7 +8,9 @@ use boomfs_client::{Attr, Kind, Op, SetAttr, SetTime};
 const SET_GID: u32 = 0o2000;
 
 async fn set(call: &Call<'_>, path: &str, change: impl FnOnce(&Attr) -> SetAttr) -> Result<()> {
-    let attr = call.resolve(path).await?;
+    let Some(attr) = call.resolve_changed(path).await? else {
+        return Ok(());
+    };
     let SetAttr {
         mode,
         uid,
@@ -75,7 +77,10 @@ pub async fn set_replication(
     call: &Call<'_>,
     PathAndNumber { path, number }: &PathAndNumber,
 ) -> Result<Flag> {
-    let file = found(call.lookup(path, true).await)?.filter(|attr| attr.kind == Kind::File);
+    let file = match found(call.resolve_changed(path).await)? {
+        Some(None) => return Ok(Flag { value: true }),
+        attr => attr.flatten().filter(|attr| attr.kind == Kind::File),
+    };
     if let Some(Attr { ino, .. }) = file {
         let replication = u32::try_from(*number).unwrap_or(u32::MAX);
         call.command(path, Op::SetReplication { ino, replication })

@@ -1,47 +1,27 @@
 //! One call of an HDFS client: its user, paths, and requests to the NameNode.
 
+use super::links::Links;
+use super::paths;
+use crate::accounts::User;
 use crate::context::Context;
-use crate::exception::{Exception, Result, class, unexpected};
+use crate::exception::{Exception, Result, class, found, unexpected};
 use crate::proto::namenode::Permission;
 use crate::proto::rpc::Token;
 use crate::tokens;
 use boomfs_client::{Answer, At, Attr, Caller, Error, Ino, Kind, Mode, Op, ReadOp};
-use boomfs_wire::{Account, Credential};
+use boomfs_wire::Account;
 use md5::{Digest, Md5};
-use std::sync::Arc;
 
-/// The user of a connection.
-pub enum User {
-    Claimed(Arc<Account>),
-    Proven(Arc<Credential>),
-}
-
+#[derive(Clone)]
 pub struct Call<'a> {
     pub context: &'a Context,
-    pub user: User,
+    pub user: &'a User,
     /// The client's IP address.
     pub client: &'a str,
+    pub links: &'a Links,
     /// The client's ID, the call's ID and the request, which are the same for all attempts of this call.
     pub identity: [&'a [u8]; 3],
     pub is_retry: bool,
-}
-
-/// Parses an absolute path.
-pub fn parse(path: &str) -> Result<At> {
-    let names = path.split('/').filter(|name| !name.is_empty());
-    if !path.starts_with('/')
-        || path.contains('\0')
-        || names.clone().any(|name| name == "." || name == "..")
-    {
-        let why = format!(
-            "Invalid path name {path}: it must be absolute, and contain neither `.` nor `..`"
-        );
-        return Err(Exception::new(class::INVALID_PATH, why));
-    }
-    Ok(At {
-        base: Ino::ROOT,
-        path: names.map(Vec::from).collect(),
-    })
 }
 
 pub fn at_inode(base: Ino) -> At {
@@ -80,10 +60,7 @@ pub fn stream_of(answer: Answer) -> Result<(Attr, u64)> {
 
 impl Call<'_> {
     fn account(&self) -> &Account {
-        match &self.user {
-            User::Claimed(account) => account,
-            User::Proven(credential) => &credential.account,
-        }
+        &self.user.account
     }
 
     pub fn caller(&self) -> &Caller {
@@ -92,10 +69,7 @@ impl Call<'_> {
 
     /// A token to read a file, or with `epoch` to write it.
     pub fn block_token(&self, ino: Ino, epoch: Option<u64>) -> Token {
-        let credential = match &self.user {
-            User::Claimed(_) => None,
-            User::Proven(credential) => Some(&**credential),
-        };
+        let credential = self.user.credential.as_deref();
         tokens::block_token(credential, ino, epoch, self.context.now_ms())
     }
 
@@ -108,19 +82,52 @@ impl Call<'_> {
         self.about(path, self.context.reader.read(self.caller(), op).await)
     }
 
+    pub async fn at(&self, path: &str) -> Result<At> {
+        let (start, mut at) = paths::parse(path)?;
+        if let Some(ino) = start {
+            let found =
+                boomfs_io::boxed(paths::of_inode(&self.context.reader, self.caller(), ino)).await;
+            at.path.splice(..0, self.about(path, found)?.path);
+        }
+        Ok(at)
+    }
+
+    pub fn require_superuser(&self) -> Result<()> {
+        let why = || {
+            format!(
+                "Access denied for user {}. Superuser privilege is required",
+                self.account().name
+            )
+        };
+        match self.user.is_superuser {
+            true => Ok(()),
+            false => Err(Exception::new(class::ACCESS, why())),
+        }
+    }
+
     pub async fn lookup(&self, path: &str, follow: bool) -> Result<Attr> {
-        let at = parse(path)?;
+        let at = self.at(path).await?;
         attr_of(self.read(path, ReadOp::Lookup { at, follow }).await?)
     }
 
-    /// Resolves a path, following symbolic links. HDFS reports a file in the middle of it as a missing path.
+    /// Resolves a path, following symbolic links.
     pub async fn resolve(&self, path: &str) -> Result<Attr> {
         self.lookup(path, true)
             .await
-            .map_err(|error| match error.is_missing() {
-                true => error.into_class(class::NOT_FOUND),
-                false => error,
-            })
+            .map_err(Exception::or_not_found)
+    }
+
+    /// The inode whose attributes a call changes; `None` for a symbolic link that is skipped ([`Links`]).
+    pub async fn resolve_changed(&self, path: &str) -> Result<Option<Attr>> {
+        let attr = self
+            .lookup(path, false)
+            .await
+            .map_err(Exception::or_not_found)?;
+        match attr.kind {
+            Kind::Symlink if self.links.follows(path)? => self.resolve(path).await.map(Some),
+            Kind::Symlink => Ok(None),
+            _ => Ok(Some(attr)),
+        }
     }
 
     /// Like [`Call::resolve`], for a regular file.
@@ -135,6 +142,10 @@ impl Call<'_> {
         }
     }
 
+    pub async fn kind_of(&self, path: &str, follow: bool) -> Result<Option<Kind>> {
+        Ok(found(self.lookup(path, follow).await)?.map(|attr| attr.kind))
+    }
+
     pub async fn check_access(&self, path: &str, ino: Ino, mode: u32) -> Result<()> {
         self.about(
             path,
@@ -144,9 +155,34 @@ impl Call<'_> {
 
     /// Runs a command that is safe to repeat. It is repeated if the gateway's session had expired.
     pub async fn command(&self, path: &str, op: Op) -> Result<Answer> {
+        self.command_as(self.caller(), path, op).await
+    }
+
+    /// Like [`Call::command`], with other permissions than the user's.
+    pub async fn command_as(&self, caller: &Caller, path: &str, op: Op) -> Result<Answer> {
+        self.check_writable(path, &op).await?;
+        self.send(caller, path, op).await
+    }
+
+    /// In safe mode, only files that are already open can be changed.
+    async fn check_writable(&self, path: &str, op: &Op) -> Result<()> {
+        let continues_file = matches!(
+            op,
+            Op::RenewStreams { .. } | Op::FenceStream { .. } | Op::CloseStream { .. }
+        );
+        if continues_file || !self.context.is_read_only().await? {
+            return Ok(());
+        }
+        let why = format!(
+            "Cannot change {path}. Name node is in safe mode; end it with `hdfs dfsadmin -safemode leave`"
+        );
+        Err(Exception::new(class::SAFE_MODE, why))
+    }
+
+    async fn send(&self, caller: &Caller, path: &str, op: Op) -> Result<Answer> {
         let client = &self.context.client;
-        let result = match client.command(self.caller(), op.clone()).await {
-            Err(Error::SessionLost { .. }) => client.command(self.caller(), op).await,
+        let result = match client.command(caller, op.clone()).await {
+            Err(Error::SessionLost { .. }) => client.command(caller, op).await,
             result => result,
         };
         self.about(path, result)
@@ -173,10 +209,11 @@ impl Call<'_> {
 
     /// Like [`Call::once`], for one of several commands that must all succeed.
     pub async fn step(&self, step: u32, path: &str, op: Op) -> Result<Answer> {
+        self.check_writable(path, &op).await?;
         let op = op
             .once(self.step_key(step))
             .map_err(std::io::Error::other)?;
-        self.command(path, op).await
+        self.send(self.caller(), path, op).await
     }
 
     /// The answer to a step that an earlier attempt of this call completed in the partition of `path`.
@@ -190,7 +227,7 @@ impl Call<'_> {
             let partition = reader.select_path(path.as_bytes()).await?;
             partition.read(caller, ReadOp::Outcome { key }).await
         };
-        crate::exception::found(self.about(path, read.await))
+        found(self.about(path, read.await))
     }
 
     /// Runs the lookups and checks in `prepare`, and then its command with [`Call::once`]. The preparation may fail just

@@ -1,20 +1,26 @@
-//! The cluster's defaults, capacity and DataNodes.
+//! The cluster's defaults, capacity, DataNodes and health.
 
 use super::call::Call;
+use super::paths::query_paths;
+use crate::context::SAFE_MODE_DELAY;
 use crate::data::packet::CRC32C;
-use crate::exception::{Exception, Result, class};
+use crate::exception::Result;
+use crate::names;
 use crate::proto::namenode::{
-    BlockStats, DISK, Datanode, Datanodes, DefaultsReply, Flag, FsStats, Number, PolicyReply,
-    ServerDefaults, StoragePolicy, StorageTypes,
+    BlockStats, CorruptFiles, CorruptReply, Datanode, Datanodes, DefaultsReply, Flag, FsStats,
+    Number, PathAndText, ServerDefaults, Text,
 };
-use boomfs_client::NodeStatus;
+use boomfs_client::{NodeStatus, Op};
 
 /// The kinds of DataNode reports.
 const ALL: u64 = 1;
 const LIVE: u64 = 2;
 const DEAD: u64 = 3;
-/// The safe mode action that only asks.
+/// Safe mode actions. The others leave it.
+const ENTER: u64 = 2;
 const GET: u64 = 3;
+/// The corrupt files that are fetched at a time.
+const PAGE: u64 = 1000;
 
 pub async fn server_defaults(call: &Call<'_>, (): &()) -> Result<DefaultsReply> {
     let defaults = ServerDefaults {
@@ -77,24 +83,67 @@ pub async fn datanode_report(call: &Call<'_>, kind: &Number) -> Result<Datanodes
     })
 }
 
-/// The safe mode of boomfs delays only repairs, so clients never have to wait for it.
-pub async fn safe_mode(_: &Call<'_>, action: &Number) -> Result<Flag> {
-    match action.value {
-        GET => Ok(Flag { value: false }),
-        _ => Err(Exception::new(
-            class::UNSUPPORTED,
-            "the safe mode of boomfs cannot be changed",
-        )),
+/// Also reports safe mode while a new leader is waiting for block reports, although writes continue then.
+pub async fn safe_mode(call: &Call<'_>, action: &Number) -> Result<Flag> {
+    let (context, on) = (call.context, action.value == ENTER);
+    if action.value != GET {
+        call.require_superuser()?;
+        if on || context.is_read_only().await? {
+            context
+                .client
+                .command(call.caller(), Op::SetHdfsSafeMode { on })
+                .await?;
+            context.io.sleep(SAFE_MODE_DELAY).await;
+        }
     }
+    Ok(Flag {
+        value: context.is_read_only().await? || context.reader.status().await?.starting,
+    })
 }
 
-/// The default policy of HDFS is the only one.
-pub async fn storage_policy(_: &Call<'_>, (): &()) -> Result<PolicyReply> {
-    Ok(PolicyReply {
-        policy: StoragePolicy {
-            id: 7,
-            name: "HOT".to_owned(),
-            types: StorageTypes { types: vec![DISK] },
+async fn absolute(call: &Call<'_>, path: &str) -> Result<Vec<u8>> {
+    Ok([b"/", &call.at(path).await?.path.join(&b'/')[..]].concat())
+}
+
+/// A page of the files under a path that have a block without a valid replica. The cookie is the last inode number.
+pub async fn corrupt_files(call: &Call<'_>, request: &PathAndText) -> Result<CorruptReply> {
+    call.require_superuser()?;
+    let top = absolute(call, &request.path).await?;
+    let is_below = |path: &[u8]| {
+        let rest = path.strip_prefix(top.as_slice());
+        top == b"/" || rest.is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
+    };
+    let (mut after, mut files) = (
+        request.text.parse::<i64>().unwrap_or(0).unsigned_abs(),
+        Vec::new(),
+    );
+    for (_, partition) in call.context.reader.scope().await? {
+        while files.is_empty() {
+            let query = format!(
+                "? r(Ino, Path) :- under_replicated(Block, 0), block(Block, Ino, Length: Length), Length > 0, \
+                 Ino > {after}, fqpath(Path, Ino);"
+            );
+            let page = query_paths(&partition, &query, PAGE).await?;
+            let Some((last, _)) = page.last() else { break };
+            after = *last;
+            let paths = page.into_iter().map(|(_, path)| path);
+            files.extend(paths.filter(|path| is_below(path)).map(names::escape_text));
+        }
+    }
+    Ok(CorruptReply {
+        corrupt: CorruptFiles {
+            files,
+            cookie: after.to_string(),
         },
+    })
+}
+
+/// The top directory of the path's partition, within which renames work.
+pub async fn enclosing_root(call: &Call<'_>, path: &Text) -> Result<Text> {
+    let path = absolute(call, &path.text).await?;
+    let mut partitions = call.context.reader.partitions().await?.into_iter();
+    let found = partitions.rfind(|partition| partition.contains(&path));
+    Ok(Text {
+        text: names::escape_text(found.map_or(b"/".to_vec(), |partition| partition.path)),
     })
 }

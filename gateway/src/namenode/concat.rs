@@ -3,7 +3,7 @@
 //! The call opens a stream on the target, appends the sources, closes the stream and unlinks the sources. Each step is
 //! in the retry cache, so another gateway can continue after any of them.
 
-use super::call::{Call, parse, stream_of};
+use super::call::{Call, stream_of};
 use super::writing::{epoch_of, set_size};
 use crate::exception::{Exception, Result, class};
 use crate::proto::namenode::Concat;
@@ -23,8 +23,14 @@ pub async fn concat(call: &Call<'_>, request: &Concat) -> Result<()> {
         append_sources(call, request).await?;
     }
     for (step, source) in (FIRST_UNLINK..).zip(&request.sources) {
-        call.step(step, source, Op::Unlink { at: parse(source)? })
-            .await?;
+        call.step(
+            step,
+            source,
+            Op::Unlink {
+                at: call.at(source).await?,
+            },
+        )
+        .await?;
     }
     Ok(())
 }
@@ -97,6 +103,10 @@ async fn append_sources(call: &Call<'_>, request: &Concat) -> Result<()> {
     let copied = copy(call, &writer, &client, start, &sources).await;
     let copied = call.about(path, copied.and(writer.close().await));
     drop(guard);
+    let copied = match copied {
+        Ok(()) => check_unchanged(call, request, &sources).await,
+        error => error,
+    };
     let close = Op::CloseStream {
         ino,
         client,
@@ -112,6 +122,20 @@ async fn append_sources(call: &Call<'_>, request: &Concat) -> Result<()> {
             Err(error)
         }
     }
+}
+
+/// The sources are about to be unlinked by name, which must not destroy data that was written during the copy.
+async fn check_unchanged(call: &Call<'_>, request: &Concat, copied: &[Attr]) -> Result<()> {
+    let (_, current) = check(call, request).await?;
+    for ((old, new), path) in copied.iter().zip(current).zip(&request.sources) {
+        if (old.ino, old.contents) != (new.ino, new.contents) {
+            return Err(Exception::new(
+                class::IO,
+                format!("concat: source file {path} has changed meanwhile"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Appends what earlier attempts have not.

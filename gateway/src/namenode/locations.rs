@@ -4,6 +4,7 @@ use super::call::Call;
 use crate::exception::Result;
 use crate::proto::namenode::{Block, GetBlockLocations, LocatedBlocks, LocationsReply};
 use crate::proto::rpc::Token;
+use crate::reading::Version;
 use boomfs_client::{Answer, Attr, Caller, Error, Kind, ReadOp};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,12 +30,16 @@ pub async fn open(
     attr: &Attr,
     range: Range<u64>,
 ) -> Result<LocatedBlocks> {
+    let (attr, version) = call.about(path, Version::of(call.context, attr).await)?;
     // Locating checks permissions too, but exempts the owner and is skipped for an empty range.
     if attr.mode & 0o400 == 0 || range.start >= range.end.min(attr.size) {
         call.check_access(path, attr.ino, 0o4).await?;
     }
     let token = call.block_token(attr.ino, None);
-    call.about(path, locate(call, call.caller(), attr, range, token).await)
+    call.about(
+        path,
+        locate(call, call.caller(), &attr, version.rewrites, range, token).await,
+    )
 }
 
 /// The blocks that overlap a range. A file that is being written is reported as complete at its committed length, so
@@ -43,6 +48,7 @@ pub async fn locate(
     call: &Call<'_>,
     caller: &Caller,
     attr: &Attr,
+    rewrites: u64,
     range: Range<u64>,
     token: Token,
 ) -> Result<LocatedBlocks, Error> {
@@ -73,12 +79,13 @@ pub async fn locate(
     let located = |start: u64| {
         let nodes = replicas.get(&start).map_or(&[][..], Vec::as_slice);
         let nodes = topology.locations(call.client, nodes, call.context.io.random_u64());
-        Block::new(
+        let version = Version {
             ino,
-            start..size.min(start.saturating_add(block_size)),
-            attr.contents,
-        )
-        .located(nodes, token.clone())
+            contents: attr.contents,
+            rewrites,
+        };
+        Block::for_reader(version, start..size.min(start.saturating_add(block_size)))
+            .located(nodes, token.clone())
     };
     Ok(LocatedBlocks {
         length: size,

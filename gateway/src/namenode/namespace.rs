@@ -1,11 +1,13 @@
-//! Creating, renaming and deleting names.
+//! Creating and deleting names.
 //!
 //! Each call first tries the command for the common case, and looks at the namespace only if that fails. This saves a
 //! round trip, and lets the retry cache answer a repeated call before anything else happens.
 
-use super::call::{Call, MODE_BITS, new_mode, parse};
+use super::call::{Call, MODE_BITS, new_mode};
+use super::paths::{check_new_name, split};
 use crate::exception::{Exception, Result, class, found};
-use crate::proto::namenode::{CreateSymlink, Flag, Mkdirs, PathAndFlag, Rename};
+use crate::names;
+use crate::proto::namenode::{CreateSymlink, Flag, Mkdirs, PathAndFlag};
 use boomfs_client::{Answer, Ino, Kind, Mode, Op, errno};
 
 /// The mode of missing parent directories. The owner can always write and search them.
@@ -14,14 +16,6 @@ pub enum Parents {
     /// That of the nearest existing ancestor.
     Inherited,
     With(Mode),
-}
-
-fn split(path: &str) -> (&str, &str) {
-    match path.trim_end_matches('/').rsplit_once('/') {
-        Some(("", name)) => ("/", name),
-        Some(parts) => parts,
-        None => ("/", ""),
-    }
 }
 
 /// Runs a command that creates `path`. If the parent is missing, creates it and runs the command again.
@@ -62,6 +56,7 @@ async fn make_parents(call: &Call<'_>, mut path: &str, parents: Parents) -> Resu
         bits: bits & 0o777 | 0o300,
         umask: umask & !0o300,
     };
+    missing.iter().try_for_each(|path| check_new_name(path))?;
     for path in missing.into_iter().rev() {
         match mkdir(call, path, mode).await {
             // Another client was faster.
@@ -73,25 +68,17 @@ async fn make_parents(call: &Call<'_>, mut path: &str, parents: Parents) -> Resu
 }
 
 async fn mkdir(call: &Call<'_>, path: &str, mode: Mode) -> Result<Answer> {
+    check_new_name(path)?;
     call.command(
         path,
         Op::Mkdir {
-            at: parse(path)?,
+            at: call.at(path).await?,
             mode,
             ino: Ino(0),
             lend: false,
         },
     )
     .await
-}
-
-/// Whether a failed command was refused, so that the namespace may explain why.
-fn is_refusal(error: &Exception) -> bool {
-    error.errno != 0 && !error.is_standby()
-}
-
-async fn kind_of(call: &Call<'_>, path: &str, follow: bool) -> Result<Option<Kind>> {
-    Ok(found(call.lookup(path, follow).await)?.map(|attr| attr.kind))
 }
 
 pub async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
@@ -101,7 +88,7 @@ pub async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
     );
     let parents = request.create_parent.then_some(Parents::With(mode));
     match with_parents(call, path, parents, || mkdir(call, path, mode)).await {
-        Err(error) if is_refusal(&error) => match kind_of(call, path, true).await? {
+        Err(error) if error.is_refusal() => match call.kind_of(path, true).await? {
             Some(Kind::Dir) => {}
             Some(_) => {
                 return Err(Exception::new(
@@ -118,9 +105,10 @@ pub async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
 
 pub async fn symlink(call: &Call<'_>, request: &CreateSymlink) -> Result<()> {
     let path = &request.path;
+    check_new_name(path)?;
     let op = Op::Symlink {
-        at: parse(path)?,
-        target: request.target.clone().into(),
+        at: call.at(path).await?,
+        target: names::unescape(&request.target),
         ino: Ino(0),
     };
     let parents = Parents::With((request.parent_permission.bits & MODE_BITS).into());
@@ -137,7 +125,7 @@ pub async fn delete(
         flag: recursive,
     }: &PathAndFlag,
 ) -> Result<Flag> {
-    let at = parse(path)?;
+    let at = call.at(path).await?;
     if at.path.is_empty() {
         return match *recursive || call.resolve(path).await?.size == 0 {
             true => Ok(Flag { value: false }),
@@ -150,14 +138,15 @@ pub async fn delete(
                 if !recursive {
                     return Ok(Op::Rmdir { at });
                 }
-                let dir = call.lookup(path, false).await?.ino;
-                call.about(
-                    path,
-                    call.context
+                if !call.user.is_superuser {
+                    let dir = call.lookup(path, false).await?.ino;
+                    let checked = call
+                        .context
                         .reader
                         .check_removable(call.caller(), dir)
-                        .await,
-                )?;
+                        .await;
+                    call.about(path, checked)?;
+                }
                 Ok(Op::RemoveTree { at })
             };
             call.prepared_once(path, Box::pin(remove)).await
@@ -177,73 +166,4 @@ fn not_empty(path: &str) -> Exception {
         class::NOT_EMPTY,
         format!("{path} is non empty: Directory is not empty"),
     )
-}
-
-async fn move_name(call: &Call<'_>, from: &str, to: &str, overwrite: bool) -> Result<Answer> {
-    let op = Op::Rename {
-        from: parse(from)?,
-        to: parse(to)?,
-        no_replace: !overwrite,
-        exchange: false,
-    };
-    call.once(&format!("{from} to {to}"), op).await
-}
-
-/// The `FileSystem` rename: it moves into an existing directory, never overwrites, and reports most failures as false.
-pub async fn rename(call: &Call<'_>, Rename { from, to, .. }: &Rename) -> Result<Flag> {
-    let (mut to, mut result) = (to.clone(), move_name(call, from, to, false).await);
-    if result.as_ref().is_err_and(is_refusal) && kind_of(call, &to, true).await? == Some(Kind::Dir)
-    {
-        to = format!("{}/{}", to.trim_end_matches('/'), split(from).1);
-        result = move_name(call, from, &to, false).await;
-    }
-    let value = match result {
-        Ok(_) => true,
-        Err(error) => match error.errno {
-            errno::EEXIST => parse(from)? == parse(&to)?,
-            errno::ENOENT | errno::ENOTDIR | errno::EINVAL | errno::EBUSY => false,
-            _ => return Err(error),
-        },
-    };
-    Ok(Flag { value })
-}
-
-/// The `FileContext` rename: it may overwrite, and reports failures as exceptions.
-pub async fn rename2(
-    call: &Call<'_>,
-    Rename {
-        from,
-        to,
-        overwrite,
-    }: &Rename,
-) -> Result<()> {
-    if parse(from)? == parse(to)? {
-        call.lookup(from, false).await?;
-        return Err(Exception::new(
-            class::EXISTS,
-            format!("The source {from} and destination {to} are the same"),
-        ));
-    }
-    match move_name(call, from, to, *overwrite).await {
-        Err(error) if matches!(error.errno, errno::ENOTDIR | errno::EEXIST) => {
-            match kind_of(call, from, false)
-                .await?
-                .zip(kind_of(call, to, false).await?)
-            {
-                Some((old, new)) if (old == Kind::Dir) != (new == Kind::Dir) => {
-                    Err(Exception::new(
-                        class::IO,
-                        format!(
-                            "Source {from} and destination {to} must both be directories or both be files"
-                        ),
-                    ))
-                }
-                _ => Err(error),
-            }
-        }
-        Err(error) if matches!(error.errno, errno::EBUSY | errno::ENOTEMPTY) => {
-            Err(error.into_class(class::IO))
-        }
-        result => result.map(drop),
-    }
 }

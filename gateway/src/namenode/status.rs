@@ -1,91 +1,74 @@
-//! File status and directory listings.
+//! The status of a file.
 
 use super::call::{Call, MODE_BITS};
-use super::locations;
+use super::entries::ENTRY_BYTES;
+use super::{locations, policies};
 use crate::exception::{Exception, Result, class, found};
+use crate::names;
 use crate::proto::namenode::{
-    FileStatus, GetListing, Listing, ListingReply, Number, PathAndFlag, PathAndNumber, Permission,
-    StatusReply, Text, kind,
+    FileStatus, Number, PathAndFlag, PathAndNumber, Permission, StatusReply, Text, kind,
 };
-use boomfs_client::{At, Attr, Caller, Ino, Kind, Name, Xattr};
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::collections::btree_map::{BTreeMap, Entry};
+use boomfs_client::{Attr, Caller, Kind, Name, Xattr};
+use std::collections::BTreeMap;
 
-/// The entries in a page of a listing, as in HDFS.
-const PAGE: u32 = 1000;
-/// A page with block locations ends after about this many blocks.
-const PAGE_BLOCKS: u64 = 16_384;
-/// The most concurrent requests for one page.
-const CONCURRENT: usize = 64;
-/// The size of a directory is this many bytes per entry.
-const ENTRY_BYTES: u64 = 32;
 /// Marks an inode with an ACL: in the flags, and for Hadoop 2 in the permission.
-const HAS_ACL: (u32, u32) = (1, 1 << 12);
+pub const HAS_ACL: (u32, u32) = (1, 1 << 12);
 
 /// The names of the owners and groups in one response.
 #[derive(Default)]
-struct Owners(BTreeMap<(u32, u32), (String, String)>);
+pub(super) struct Owners(BTreeMap<(u32, u32), (String, String)>);
 
 impl Owners {
-    async fn add(&mut self, call: &Call<'_>, attr: &Attr) -> Result<()> {
-        if let Entry::Vacant(entry) = self.0.entry((attr.uid, attr.gid)) {
-            let accounts = &call.context.accounts;
-            let names = (
-                accounts.user_name(attr.uid).await?,
-                accounts.group_name(attr.gid).await?,
-            );
-            entry.insert(names);
-        }
+    pub fn has(&self, attr: &Attr) -> bool {
+        self.0.contains_key(&(attr.uid, attr.gid))
+    }
+
+    pub async fn add(&mut self, call: &Call<'_>, attr: &Attr) -> Result<()> {
+        let accounts = &call.context.accounts;
+        let names = (
+            accounts.user_name(attr.uid).await?,
+            accounts.group_name(attr.gid).await?,
+        );
+        self.0.insert((attr.uid, attr.gid), names);
         Ok(())
     }
 
-    /// The part of a status that needs no further request. Special files appear as empty files.
-    fn status(&self, name: Name, attr: &Attr) -> FileStatus {
-        let (owner, group) = self
-            .0
-            .get(&(attr.uid, attr.gid))
-            .cloned()
-            .unwrap_or_default();
-        let common = FileStatus {
-            name,
-            permission: Permission {
-                bits: attr.mode & MODE_BITS,
-            },
-            owner,
-            group,
-            modified_ms: attr.mtime_ns.div_euclid(1_000_000),
-            accessed_ms: attr.atime_ns.div_euclid(1_000_000),
-            file_id: attr.ino.0,
-            ..FileStatus::default()
-        };
-        match attr.kind {
-            Kind::Dir => FileStatus {
-                kind: kind::DIRECTORY,
-                children: i32::try_from(attr.size / ENTRY_BYTES).unwrap_or(i32::MAX),
-                ..common
-            },
-            Kind::Symlink => FileStatus {
-                kind: kind::SYMLINK,
-                ..common
-            },
-            _ => FileStatus {
-                kind: kind::FILE,
-                length: attr.size,
-                replication: attr.replication,
-                block_size: attr.block_size,
-                ..common
-            },
+    /// Sets the part of a status that needs no further request, reusing its memory. Special files appear as empty files.
+    pub fn fill(&self, status: &mut FileStatus, name: Name, attr: &Attr) {
+        if let Some((owner, group)) = self.0.get(&(attr.uid, attr.gid)) {
+            status.owner.clone_from(owner);
+            status.group.clone_from(group);
         }
+        status.name = names::escape(name);
+        status.permission = Permission {
+            bits: attr.mode & MODE_BITS,
+        };
+        status.modified_ms = attr.mtime_ns.div_euclid(1_000_000);
+        status.accessed_ms = attr.atime_ns.div_euclid(1_000_000);
+        status.file_id = attr.ino.0;
+        let entries = i32::try_from(attr.size / ENTRY_BYTES).unwrap_or(i32::MAX);
+        (
+            status.kind,
+            status.length,
+            status.replication,
+            status.block_size,
+            status.children,
+        ) = match attr.kind {
+            Kind::Dir => (kind::DIRECTORY, 0, 0, 0, entries),
+            // A program that takes a link for a file must fail, instead of skipping it as empty.
+            Kind::Symlink => (kind::SYMLINK, attr.size, 0, 0, 0),
+            _ => (kind::FILE, attr.size, attr.replication, attr.block_size, 0),
+        };
     }
 }
 
 /// Whether [`complete`] has anything to add.
-fn is_incomplete(attr: &Attr, with_locations: bool) -> bool {
+pub(super) fn is_incomplete(attr: &Attr, with_locations: bool) -> bool {
     attr.extended || attr.kind == Kind::Symlink || with_locations && attr.kind != Kind::Dir
 }
 
-/// Adds the ACL flag, a link's target and block locations without tokens. The file may have been deleted meanwhile.
-async fn complete(
+/// Adds the ACL flag, the storage policy, a link's target and block locations without tokens. The file may have been deleted meanwhile.
+pub(super) async fn complete(
     call: &Call<'_>,
     status: &mut FileStatus,
     attr: &Attr,
@@ -94,9 +77,10 @@ async fn complete(
     let (reader, root) = (&call.context.reader, &Caller::CHECKED);
     if attr.extended {
         let xattrs = found(reader.xattrs(root, attr.ino).await.map_err(Into::into))?;
+        let xattrs = xattrs.unwrap_or_default();
+        status.storage_policy = policies::own(&xattrs).map(|(id, ..)| id);
         if xattrs
             .iter()
-            .flatten()
             .any(|(_, value)| matches!(value, Xattr::Acl(_)))
         {
             status.flags |= HAS_ACL.0;
@@ -104,11 +88,11 @@ async fn complete(
         }
     }
     if attr.kind == Kind::Symlink {
-        status.symlink = Some(
-            found(reader.readlink(root, attr.ino).await.map_err(Into::into))?.unwrap_or_default(),
-        );
+        let target = found(reader.readlink(root, attr.ino).await.map_err(Into::into))?;
+        status.symlink = Some(names::escape(target.unwrap_or_default()));
     } else if with_locations && attr.kind != Kind::Dir {
-        let located = locations::locate(call, root, attr, 0..attr.size, Default::default()).await;
+        let located =
+            locations::locate(call, root, attr, 0, 0..attr.size, Default::default()).await;
         status.locations = Some(found(located.map_err(Into::into))?.unwrap_or_default());
     }
     Ok(())
@@ -118,7 +102,8 @@ async fn complete(
 pub async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<FileStatus> {
     let mut owners = Owners::default();
     owners.add(call, attr).await?;
-    let mut status = owners.status(Name::new(), attr);
+    let mut status = FileStatus::default();
+    owners.fill(&mut status, Name::new(), attr);
     if is_incomplete(attr, with_locations) {
         Box::pin(complete(call, &mut status, attr, with_locations)).await?;
     }
@@ -126,6 +111,7 @@ pub async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<Fi
 }
 
 pub async fn file_info(call: &Call<'_>, path: &Text, follow: bool) -> Result<StatusReply> {
+    call.links.note_status(&path.text, follow);
     let status = match found(call.lookup(&path.text, follow).await)? {
         Some(attr) => Some(of(call, &attr, false).await?),
         None => None,
@@ -169,69 +155,4 @@ pub async fn check_access(call: &Call<'_>, request: &PathAndNumber) -> Result<()
     let attr = call.resolve(&request.path).await?;
     call.check_access(&request.path, attr.ino, request.number as u32 & 0o7)
         .await
-}
-
-pub async fn listing(call: &Call<'_>, request: &GetListing) -> Result<ListingReply> {
-    let listing = match found(call.lookup(&request.path, true).await)? {
-        Some(attr) if attr.kind == Kind::Dir => found(page(call, request, attr.ino).await)?,
-        Some(attr) => Some(Listing {
-            entries: vec![of(call, &attr, request.with_locations).await?],
-            remaining: 0,
-        }),
-        None => None,
-    };
-    Ok(ListingReply { listing })
-}
-
-async fn page(call: &Call<'_>, request: &GetListing, dir: Ino) -> Result<Listing> {
-    let (reader, with_locations) = (&call.context.reader, request.with_locations);
-    let listed = reader
-        .list_names(call.caller(), dir, &request.after, PAGE)
-        .await;
-    let (entries, mut is_last) = call.about(&request.path, listed)?;
-    let (mut owners, mut blocks) = (Owners::default(), 0);
-    let mut page = Vec::with_capacity(entries.len());
-    for mut entry in entries {
-        if blocks >= PAGE_BLOCKS {
-            is_last = false;
-            break;
-        }
-        // Hadoop programs do not expect symbolic links, so only one that cannot be followed is listed as such.
-        if entry.attr.kind == Kind::Symlink {
-            let at = At {
-                base: dir,
-                path: vec![entry.name.clone()],
-            };
-            match reader
-                .lookup(call.caller(), &at, true)
-                .await
-                .map_err(Exception::from)
-            {
-                Ok(target) => entry.attr = target,
-                Err(error) if error.is_standby() => return Err(error),
-                Err(_) => {}
-            }
-        }
-        if with_locations && entry.attr.kind == Kind::File {
-            blocks += entry.attr.size.div_ceil(entry.attr.block_size.max(1));
-        }
-        owners.add(call, &entry.attr).await?;
-        page.push((owners.status(entry.name, &entry.attr), entry.attr));
-    }
-    let incomplete = page
-        .iter_mut()
-        .filter(|(_, attr)| is_incomplete(attr, with_locations));
-    let completing: Vec<_> = incomplete
-        .map(|(status, attr)| boomfs_io::boxed(complete(call, status, attr, with_locations)))
-        .collect();
-    stream::iter(completing)
-        .buffer_unordered(CONCURRENT)
-        .try_collect::<()>()
-        .await?;
-    let entries = page.into_iter().map(|(status, _)| status).collect();
-    // Clients only test whether any entries remain.
-    Ok(Listing {
-        entries,
-        remaining: u32::from(!is_last),
-    })
 }

@@ -10,11 +10,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// An HDFS space quota counts replicas, and a boomfs quota does not. The limit is divided by the cluster's default
 /// replication factor, and this attribute keeps the exact value.
-pub const SPACE_QUOTA: &str = "trusted.hdfs.space_quota";
+const SPACE_QUOTA: &str = "trusted.hdfs.space_quota";
 /// In requests and replies: no limit.
 const UNLIMITED: i64 = -1;
 /// In requests: keep the limit.
-const UNCHANGED: i64 = i64::MAX;
+pub const UNCHANGED: i64 = i64::MAX;
 /// The most pages that a summary requests at once.
 const CONCURRENT: usize = 8;
 
@@ -60,6 +60,7 @@ pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
             "boomfs has no quotas by storage type",
         ));
     }
+    call.require_superuser()?;
     let dir = call.resolve(path).await?;
     if dir.kind != Kind::Dir {
         return Err(Exception::new(
@@ -75,7 +76,8 @@ pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
     );
     let replication = u64::from(call.context.client.replication().max(1));
     let bytes = space.map_or(0, |space| space.div_ceil(replication).max(1));
-    call.command(
+    call.command_as(
+        &Caller::CHECKED,
         path,
         Op::SetQuota {
             dir: dir.ino,
@@ -85,7 +87,8 @@ pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
     )
     .await?;
     let value = space.map(|space| Xattr::Bytes(space.to_string().into()));
-    call.command(
+    call.command_as(
+        &Caller::CHECKED,
         path,
         Op::SetXattr {
             ino: dir.ino,
@@ -98,7 +101,18 @@ pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
     .map(drop)
 }
 
-impl ContentSummary {
+/// The usage of a subtree. A file counts once for each name.
+#[derive(Default)]
+struct Totals {
+    files: u64,
+    directories: u64,
+    length: u64,
+    /// Without holes and before replication.
+    allocated: u64,
+    space: u64,
+}
+
+impl Totals {
     fn add(&mut self, attr: &Attr) {
         match attr.kind {
             Kind::Dir => self.directories += 1,
@@ -106,82 +120,106 @@ impl ContentSummary {
         }
         if attr.kind == Kind::File {
             self.length = self.length.saturating_add(attr.size);
-            self.space = self
-                .space
-                .saturating_add(attr.allocated.saturating_mul(attr.replication.into()));
+            self.allocated = self.allocated.saturating_add(attr.allocated);
+            let space = attr.allocated.saturating_mul(attr.replication.into());
+            self.space = self.space.saturating_add(space);
         }
     }
-}
 
-/// The files, directories, length and space of a subtree, from the NameNode's totals. Like a walk, it counts a file once
-/// for each name.
-async fn totals(call: &Call<'_>, dir: &Attr) -> Option<[u64; 4]> {
-    const RULE: &str = "r(Entries - Subdirs, Subdirs + 1, from_halves(SizeHigh, SizeLow - Special), \
-        from_halves(SpaceHigh, SpaceLow)) :- \
-        tree_totals(Dir, Entries, Subdirs, _, Special, SizeHigh, SizeLow, _, _, SpaceHigh, SpaceLow)";
-    let reader = &call.context.reader;
-    let rows = reader.query_totals(call.caller(), dir, RULE).await?;
-    let numbers = rows.first()?.trim_matches(['[', ']']).split(',');
-    let numbers: Option<Vec<u64>> = numbers.map(|text| text.trim().parse().ok()).collect();
-    numbers?.try_into().ok()
-}
-
-/// Without totals, it walks the tree as the user, page by page. That result is not a snapshot.
-pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
-    let top = call.resolve(path).await?;
-    let [quota, space_quota] = limits(call, path, &top).await?;
-    let mut summary = ContentSummary {
-        quota,
-        space_quota,
-        ..ContentSummary::default()
-    };
-    if top.kind == Kind::Dir
-        && let Some(totals) = totals(call, &top).await
-    {
-        [
-            summary.files,
-            summary.directories,
-            summary.length,
-            summary.space,
-        ] = totals;
-        return Ok(SummaryReply { summary });
+    /// From the totals that the NameNode maintains.
+    async fn query(call: &Call<'_>, caller: &Caller, dir: &Attr) -> Option<Totals> {
+        const RULE: &str = "r(Entries - Subdirs, Subdirs + 1, from_halves(SizeHigh, SizeLow - Special), \
+            from_halves(AllocatedHigh, AllocatedLow), from_halves(SpaceHigh, SpaceLow)) :- \
+            tree_totals(Dir, Entries, Subdirs, _, Special, SizeHigh, SizeLow, AllocatedHigh, AllocatedLow, SpaceHigh, SpaceLow)";
+        let rows = call.context.reader.query_totals(caller, dir, RULE).await?;
+        let [files, directories, length, allocated, space] =
+            serde_json::from_str(rows.first()?).ok()?;
+        Some(Totals {
+            files,
+            directories,
+            length,
+            allocated,
+            space,
+        })
     }
-    summary.add(&top);
-    let page = |(dir, after): (Ino, Name)| async move {
-        let listed = call
-            .context
-            .reader
-            .list_names(call.caller(), dir, &after, 1024)
-            .await;
-        (dir, found(call.about(path, listed)))
-    };
-    let mut left = Vec::from_iter((top.kind == Kind::Dir).then_some((top.ino, Name::new())));
-    let mut running = FuturesUnordered::new();
-    loop {
-        let free = CONCURRENT - running.len();
-        running.extend(
-            left.drain(left.len().saturating_sub(free)..)
-                .map(|next| boomfs_io::boxed(page(next))),
-        );
-        let Some((dir, listed)) = running.next().await else {
-            return Ok(SummaryReply { summary });
+
+    /// If the NameNode has no totals, it walks the tree as `caller`, page by page. That result is not a snapshot.
+    async fn of(call: &Call<'_>, caller: &Caller, path: &str, top: &Attr) -> Result<Totals> {
+        if top.kind == Kind::Dir
+            && let Some(totals) = Totals::query(call, caller, top).await
+        {
+            return Ok(totals);
+        }
+        let mut totals = Totals::default();
+        totals.add(top);
+        let page = |(dir, after): (Ino, Name)| async move {
+            let listed = call
+                .context
+                .reader
+                .list_names(caller, dir, &after, 1024)
+                .await;
+            (dir, found(call.about(path, listed)))
         };
-        let Some((entries, is_last)) = listed? else {
-            continue;
-        };
-        left.extend(
-            entries
-                .last()
-                .filter(|_| !is_last)
-                .map(|last| (dir, last.name.clone())),
-        );
-        for entry in entries {
-            summary.add(&entry.attr);
-            if entry.attr.kind == Kind::Dir && entry.attr.size > 0 {
-                left.push((entry.attr.ino, Name::new()));
+        let mut left = Vec::from_iter((top.kind == Kind::Dir).then_some((top.ino, Name::new())));
+        let mut running = FuturesUnordered::new();
+        loop {
+            let free = CONCURRENT - running.len();
+            let next = left.drain(left.len().saturating_sub(free)..);
+            running.extend(next.map(|next| boomfs_io::boxed(page(next))));
+            let Some((dir, listed)) = running.next().await else {
+                return Ok(totals);
+            };
+            let Some((entries, is_last)) = listed? else {
+                continue;
+            };
+            left.extend(
+                entries
+                    .last()
+                    .filter(|_| !is_last)
+                    .map(|last| (dir, last.name.clone())),
+            );
+            for entry in entries {
+                totals.add(&entry.attr);
+                if entry.attr.kind == Kind::Dir && entry.attr.size > 0 {
+                    left.push((entry.attr.ino, Name::new()));
+                }
             }
         }
     }
+}
+
+/// The inodes and bytes that an entry would add to a quota. Moving a tree does not require the right to list it.
+pub async fn charge(call: &Call<'_>, path: &str) -> Result<(u64, u64)> {
+    let top = call.lookup(path, false).await?;
+    let totals = Totals::of(call, &Caller::default(), path, &top).await?;
+    Ok((totals.files + totals.directories, totals.allocated))
+}
+
+pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
+    let top = call.resolve(path).await?;
+    let [quota, space_quota] = limits(call, path, &top).await?;
+    let root = Caller::default();
+    let caller = if call.user.is_superuser {
+        &root
+    } else {
+        call.caller()
+    };
+    let Totals {
+        files,
+        directories,
+        length,
+        space,
+        ..
+    } = Totals::of(call, caller, path, &top).await?;
+    let summary = ContentSummary {
+        length,
+        files,
+        directories,
+        quota,
+        space,
+        space_quota,
+    };
+    Ok(SummaryReply { summary })
 }
 
 pub async fn quota_usage(call: &Call<'_>, path: &Text) -> Result<UsageReply> {

@@ -1,50 +1,25 @@
 //! Opening, extending and closing files. An HDFS lease is a stream (`namenode/rules/common/streams.olg`).
 
-use super::call::{Call, at_inode, attr_of, new_mode, parse, stream_of};
+use super::call::{Call, at_inode, attr_of, new_mode, stream_of};
 use super::namespace::{Parents, with_parents};
+use super::paths::check_new_name;
+use super::pipelines::{Recovery, for_writing, held_stream, open_file};
 use super::status;
 use crate::exception::{Exception, Result, class, found};
 use crate::proto::namenode::{
-    AddBlock, Append, AppendReply, Block, BlockReply, Complete, Create, Datanode, FileStatus, Flag,
-    Fsync, LocatedBlock, PathAndNumber, StatusReply, Text, UpdateBlock, flag,
+    Append, AppendReply, Block, Complete, Create, FileStatus, Flag, Fsync, PathAndNumber,
+    StatusReply, Text, flag,
 };
-use boomfs_client::{Attr, Ino, Kind, Op, ReadOp, errno};
+use boomfs_client::{Attr, Ino, Kind, Op, ReadOp, SetTime, errno};
 use boomfs_wire::CHUNK;
-use std::ops::Range;
 
 const MAX_BLOCK_SIZE: u64 = 1 << 30;
 
-/// The status for a writer. It reports one replica, so that the client never asks to replace a failed gateway in its
-/// pipeline.
-async fn writer_status(call: &Call<'_>, attr: &Attr) -> Result<FileStatus> {
+async fn writer_status(call: &Call<'_>, client: &str, attr: &Attr) -> Result<FileStatus> {
     Ok(FileStatus {
-        replication: 1,
+        replication: Recovery::of(client).replication,
         ..status::of(call, attr, false).await?
     })
-}
-
-fn for_writing(
-    call: &Call<'_>,
-    ino: Ino,
-    range: Range<u64>,
-    epoch: u64,
-    exclude: &[Datanode],
-) -> LocatedBlock {
-    // All blocks of a file go through the same gateway while it lives, which keeps its DataNode connections.
-    let nodes = call.context.topology().pipeline(
-        call.client,
-        exclude,
-        ino.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32,
-    );
-    Block::new(ino, range, epoch).located(nodes, call.block_token(ino, Some(epoch)))
-}
-
-/// An open file is addressed by its ID, because it may have been renamed. Very old clients send none.
-async fn open_file(call: &Call<'_>, path: &str, file_id: u64) -> Result<Ino> {
-    match file_id {
-        0 => Ok(call.resolve_file(path).await?.ino),
-        id => Ok(Ino(id)),
-    }
 }
 
 pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
@@ -59,11 +34,12 @@ pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
             format!("{path}: boomfs has no erasure coding"),
         ));
     }
+    check_new_name(path)?;
     if request.flags & flag::CREATE == 0 {
         call.resolve(path).await?;
     }
     let op = Op::CreateStream {
-        at: parse(path)?,
+        at: call.at(path).await?,
         mode: new_mode(&request.masked, request.unmasked.as_ref()),
         client: request.client.clone(),
         overwrite: request.flags & flag::OVERWRITE != 0,
@@ -79,7 +55,7 @@ pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
         answer => attr_of(answer?)?,
     };
     Ok(StatusReply {
-        status: Some(writer_status(call, &attr).await?),
+        status: Some(writer_status(call, &request.client, &attr).await?),
     })
 }
 
@@ -124,73 +100,23 @@ pub async fn append(call: &Call<'_>, request: &Append) -> Result<AppendReply> {
     let used = attr.size % attr.block_size.max(1);
     let continues = used > 0 && request.flags & flag::NEW_BLOCK == 0;
     Ok(AppendReply {
-        last: continues
-            .then(|| for_writing(call, attr.ino, attr.size - used..attr.size, epoch, &[])),
-        status: writer_status(call, &attr).await?,
-    })
-}
-
-/// The new block starts at the committed length, because the client has waited for all acknowledgments.
-pub async fn add_block(call: &Call<'_>, request: &AddBlock) -> Result<BlockReply> {
-    let path = &request.path;
-    let ino = open_file(call, path, request.file_id).await?;
-    let op = ReadOp::Stream {
-        ino,
-        client: Some(request.client.clone()),
-    };
-    let (attr, epoch) = match call.read(path, op).await {
-        Err(error) if error.errno == errno::EDQUOT => {
-            return Err(error.into_class(class::SPACE_QUOTA));
-        }
-        answer => stream_of(answer?)?,
-    };
-    if let Some(end) = request
-        .previous
-        .as_ref()
-        .map(Block::end)
-        .filter(|end| *end != attr.size)
-    {
-        let why = format!(
-            "{path}: the client wrote {end} bytes, but the file has {}",
-            attr.size
-        );
-        return Err(Exception::new(class::IO, why));
-    }
-    Ok(BlockReply {
-        block: for_writing(call, ino, attr.size..attr.size, epoch, &request.exclude),
-    })
-}
-
-/// Fences the gateway that was receiving the block.
-pub async fn update_block(
-    call: &Call<'_>,
-    UpdateBlock { block, client }: &UpdateBlock,
-) -> Result<BlockReply> {
-    let foreign = || {
-        Exception::new(
-            class::IO,
-            format!("block pool {} does not belong to boomfs", block.pool),
-        )
-    };
-    let ino = block.ino().ok_or_else(foreign)?;
-    let op = Op::FenceStream {
-        ino,
-        client: client.clone(),
-    };
-    let (_, epoch) = stream_of(call.once(&format!("inode {ino}"), op).await?)?;
-    Ok(BlockReply {
-        block: for_writing(call, ino, block.id..block.end(), epoch, &[]),
+        last: continues.then(|| {
+            for_writing(
+                call,
+                &request.client,
+                (attr.ino, epoch),
+                attr.size - used..attr.size,
+                &[],
+            )
+        }),
+        status: writer_status(call, &request.client, &attr).await?,
     })
 }
 
 /// The length was committed before the data was acknowledged, so this only checks the lease.
 pub async fn fsync(call: &Call<'_>, request: &Fsync) -> Result<()> {
     let ino = open_file(call, &request.path, request.file_id).await?;
-    let op = ReadOp::Stream {
-        ino,
-        client: Some(request.client.clone()),
-    };
-    match call.read(&request.path, op).await {
+    match held_stream(call, &request.path, ino, &request.client).await {
         Err(error) if error.errno != errno::EDQUOT => Err(error),
         _ => Ok(()),
     }
@@ -263,7 +189,15 @@ pub async fn truncate(
             );
             return Err(Exception::new(class::ILLEGAL_ARGUMENT, why));
         }
-        Ok(set_size(attr.ino, *size))
+        // The call still checks for a writer, but a file that keeps its length keeps its time.
+        let mut op = set_size(attr.ino, *size);
+        if let Op::SetAttr { mtime, .. } = &mut op
+            && *size == attr.size
+            && (call.user.is_superuser || call.caller().uid == attr.uid)
+        {
+            *mtime = Some(SetTime::At(attr.mtime_ns));
+        }
+        Ok(op)
     };
     call.prepared_once(path, truncate).await?;
     Ok(Flag { value: true })

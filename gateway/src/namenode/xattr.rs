@@ -1,16 +1,17 @@
 //! Extended attributes. HDFS clients can use the `user` and `trusted` namespaces, as on HDFS.
 
 use super::call::Call;
-use super::usage::SPACE_QUOTA;
 use crate::exception::{Exception, Result, class};
 use crate::proto::namenode::{GetXattrs, SetXattr, Text, Xattr, Xattrs};
 use boomfs_client::{Op, Xattr as Value};
 
+/// The prefix of the attributes in which the gateway keeps settings of HDFS.
+const INTERNAL: &str = "trusted.hdfs.";
 /// The prefix of each [`Xattr::namespace`].
-const NAMESPACES: [&str; 2] = ["user.", "trusted."];
+pub const NAMESPACES: [&str; 2] = ["user.", "trusted."];
 /// [`SetXattr::flags`].
-const CREATE: u32 = 1;
-const REPLACE: u32 = 2;
+pub const CREATE: u32 = 1;
+pub const REPLACE: u32 = 2;
 
 fn full_name(xattr: &Xattr) -> Result<String> {
     let prefix = usize::try_from(xattr.namespace)
@@ -79,7 +80,7 @@ async fn all(call: &Call<'_>, path: &str) -> Result<Vec<Xattr>> {
     let shown = |(name, value): (Vec<u8>, Value)| {
         let name = String::from_utf8(name)
             .ok()
-            .filter(|name| name != SPACE_QUOTA)?;
+            .filter(|name| !name.starts_with(INTERNAL))?;
         let Value::Bytes(value) = value else {
             return None;
         };

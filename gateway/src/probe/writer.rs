@@ -1,6 +1,6 @@
 //! Writing a file, with pipeline recovery.
 
-use super::{Probe, Socket, TIMEOUT};
+use super::{Probe, Socket};
 use crate::data::packet::{self, CHUNK, CRC32C, read_delimited};
 use crate::exception::{Exception, Result, class};
 use crate::proto::data::{self, Ack, PacketHeader, WriteBlock};
@@ -8,6 +8,7 @@ use crate::proto::namenode::{
     self, AppendReply, Block, BlockReply, FileStatus, Flag, LocatedBlock, Permission, StatusReply,
     flag,
 };
+use std::collections::BTreeSet;
 use std::io;
 use tokio::io::AsyncWriteExt;
 
@@ -94,7 +95,8 @@ impl Writer {
     /// The number of gateways that can still take the current block.
     #[must_use]
     pub fn gateways(&self) -> usize {
-        self.block.as_ref().map_or(0, |block| block.nodes.len())
+        let nodes = self.block.iter().flat_map(|block| &block.nodes);
+        BTreeSet::from_iter(nodes.map(|node| (&node.id.ip, node.id.port))).len()
     }
 
     /// Closes the file.
@@ -128,14 +130,30 @@ impl Writer {
         let offset = block.block.length - self.partial.len() as u64;
         loop {
             let sending = send(probe, block, self.socket.take(), offset, &payload, sync);
-            let error = match probe.io.timeout(TIMEOUT, Box::pin(sending)).await {
-                Ok(Ok(socket)) => {
+            let error = match Box::pin(sending).await {
+                Ok(socket) => {
                     self.socket = Some(socket);
                     break;
                 }
-                Ok(Err(error)) => error,
-                Err(late) => late.into(),
+                Err(error) => error,
             };
+            block.nodes.drain(..block.nodes.len().min(1));
+            let request = namenode::AddDatanode {
+                path: self.path.clone(),
+                block: block.block.clone(),
+                existing: block.nodes.clone(),
+                count: 1,
+                client: probe.name(),
+            };
+            match probe
+                .call::<BlockReply>("getAdditionalDatanode", &request)
+                .await
+            {
+                Ok(reply) => block.nodes = reply.block.nodes,
+                // The gateway runs an earlier release.
+                Err(error) if error.class == class::NO_SUCH_METHOD => {}
+                Err(error) => return Err(error),
+            }
             let request = namenode::UpdateBlock {
                 block: block.block.clone(),
                 client: probe.name(),
@@ -144,7 +162,6 @@ impl Writer {
                 .call::<BlockReply>("updateBlockForPipeline", &request)
                 .await?
                 .block;
-            block.nodes.drain(..block.nodes.len().min(1));
             if block.nodes.is_empty() {
                 return Err(Exception::new(
                     class::IO,
@@ -169,6 +186,7 @@ async fn send(
     payload: &[u8],
     sync: bool,
 ) -> io::Result<Socket> {
+    let (io, limit) = (&probe.io, probe.timeout);
     let mut socket = match socket {
         Some(socket) => socket,
         None => {
@@ -179,9 +197,8 @@ async fn send(
                 checksum: CRC32C,
                 ..WriteBlock::default()
             };
-            probe
-                .open_data(block.nodes.first(), data::op::WRITE, &request)
-                .await?
+            let opening = probe.open_data(block.nodes.first(), data::op::WRITE, &request);
+            io.timeout(limit, opening).await??.0
         }
     };
     let parts: Vec<_> = payload
@@ -197,16 +214,18 @@ async fn send(
             sync: Some(sync),
             length: 0,
         };
-        socket
-            .write_all(&[&packet::prefix(header, &CRC32C, part), *part].concat())
-            .await?;
+        let bytes = [&packet::prefix(header, &CRC32C, part), *part].concat();
+        io.timeout(limit, socket.write_all(&bytes)).await??;
     }
     for seqno in 0..parts.len() as i64 {
         let expected = Ack {
             seqno,
             replies: vec![data::status::SUCCESS; block.nodes.len()],
         };
-        let ack: Ack = read_delimited(&mut socket).await?;
+        let mut ack: Ack = io.timeout(limit, read_delimited(&mut socket)).await??;
+        while ack.seqno == data::HEARTBEAT {
+            ack = io.timeout(limit, read_delimited(&mut socket)).await??;
+        }
         if ack != expected {
             return Err(io::Error::other(format!(
                 "expected {expected:?}, got {ack:?}"

@@ -10,6 +10,9 @@ pub mod op {
     pub const WRITE: u8 = 80;
     pub const READ: u8 = 81;
     pub const CHECKSUM: u8 = 85;
+    pub const TRANSFER: u8 = 86;
+    /// Our addition, without a message. The response tells whether the gateway has a leader, and its WebHDFS URL.
+    pub const STATUS: u8 = 127;
 }
 
 /// The result of an operation or a packet.
@@ -20,6 +23,7 @@ pub mod status {
     pub const INVALID: i32 = 3;
     pub const BAD_TOKEN: i32 = 5;
     pub const UNSUPPORTED: i32 = 7;
+    pub const RESTARTING: i32 = 8;
 }
 
 /// [`Checksum::kind`].

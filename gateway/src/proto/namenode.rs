@@ -105,6 +105,7 @@ messages! {
         12 locations: Option<LocatedBlocks> [message, optional],
         13 file_id: u64 [uint64, required],
         14 children: i32 [int32, required],
+        16 storage_policy: Option<u32> [uint32, optional],
         18 flags: u32 [uint32, required],
     }
     StatusReply {
@@ -114,13 +115,6 @@ messages! {
         1 path: String [string, required],
         2 after: Vec<u8> [bytes = "vec", required],
         3 with_locations: bool [bool, required],
-    }
-    Listing {
-        1 entries: Vec<FileStatus> [message, repeated],
-        2 remaining: u32 [uint32, required],
-    }
-    ListingReply {
-        1 listing: Option<Listing> [message, optional],
     }
     GetBlockLocations {
         1 path: String [string, required],
@@ -160,6 +154,13 @@ messages! {
     }
     BlockReply {
         1 block: LocatedBlock [message, required],
+    }
+    AddDatanode {
+        1 path: String [string, required],
+        2 block: Block [message, required],
+        3 existing: Vec<Datanode> [message, repeated],
+        5 count: u32 [uint32, required],
+        6 client: String [string, required],
     }
     UpdateBlock {
         1 block: Block [message, required],
@@ -312,8 +313,24 @@ messages! {
         2 name: String [string, required],
         3 types: StorageTypes [message, required],
     }
-    /// Also serves as a list of one policy.
-    PolicyReply {
-        1 policy: StoragePolicy [message, required],
+    /// Also serves as a single policy.
+    Policies {
+        1 policies: Vec<StoragePolicy> [message, repeated],
+    }
+    /// A path, and the name of a storage policy or the cookie of a page.
+    PathAndText {
+        1 path: String [string, required],
+        2 text: String [string, required],
+    }
+    CorruptFiles {
+        1 files: Vec<String> [string, repeated],
+        2 cookie: String [string, required],
+    }
+    CorruptReply {
+        1 corrupt: CorruptFiles [message, required],
+    }
+    /// The argument or result of a call about a delegation token.
+    OneToken {
+        1 token: Option<Token> [message, optional],
     }
 }

@@ -19,21 +19,19 @@ pub enum Fatal {
 
 impl Fatal {
     pub fn new(detail: i32, error: &Exception) -> Fatal {
-        let header = ResponseHeader {
-            call_id: call::INVALID.cast_unsigned(),
-            ..failure(status::FATAL, detail, error)
-        };
         Fatal::Reply {
-            bytes: encode(&header, &[]),
+            bytes: fatal_response(detail, error),
             why: error.message.clone(),
         }
     }
 
-    /// Fails one call before closing. After a fatal response, hdfs-native would reconnect without showing the error.
+    /// Fails one call before closing, because hdfs-native would reconnect after a fatal response without showing it. The
+    /// fatal response follows, so that Java gives the same reason for the calls that it has sent meanwhile.
     pub fn of_call(call: &RequestHeader, error: Exception) -> Fatal {
+        let fatal = fatal_response(detail::UNAUTHORIZED, &error);
         Fatal::Reply {
             why: error.message.clone(),
-            bytes: response(call, Err(error)),
+            bytes: [response(call, Err(error)), fatal].concat(),
         }
     }
 
@@ -43,6 +41,14 @@ impl Fatal {
             &Exception::new(class::RPC_SERVER, format!("malformed request: {why}")),
         )
     }
+}
+
+fn fatal_response(detail: i32, error: &Exception) -> Vec<u8> {
+    let header = ResponseHeader {
+        call_id: call::INVALID.cast_unsigned(),
+        ..failure(status::FATAL, detail, error)
+    };
+    encode(&header, &[])
 }
 
 fn failure(status: i32, detail: i32, error: &Exception) -> ResponseHeader {

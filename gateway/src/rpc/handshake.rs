@@ -2,9 +2,9 @@
 
 use super::digest::{self, Exchange, REALM};
 use super::frame::{self, Fatal};
+use crate::accounts::{Identity, Login, foreign_token};
 use crate::context::Context;
 use crate::exception::{Exception, class};
-use crate::namenode::User;
 use crate::proto::rpc::{
     ConnectionContext, MAGIC, RequestHeader, Sasl, SaslMethod, VERSION, call, detail, sasl,
 };
@@ -19,23 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 const FRAME: usize = 16 << 10;
 
 const NOT_HTTP: &str = "HTTP/1.1 404 Not Found\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    This is a boomfs gateway for hdfs:// clients. It does not serve HTTP or WebHDFS.\r\n";
-
-/// How a connection authenticated.
-pub enum Login {
-    Claimed(String),
-    Credential(u64),
-}
-
-impl Login {
-    /// Looked up for every call, so that a revocation or a change of groups reaches open connections.
-    pub async fn user(&self, context: &Context) -> Result<User, Exception> {
-        Ok(match self {
-            Login::Claimed(name) => User::Claimed(context.accounts.account(name).await?),
-            Login::Credential(id) => User::Proven(context.accounts.credential(*id).await?),
-        })
-    }
-}
+    This is a boomfs gateway for hdfs:// clients. It does not serve HTTP on this port; see --webhdfs.\r\n";
 
 fn refused(class: &str, why: &str) -> Fatal {
     Fatal::new(detail::UNAUTHORIZED, &Exception::new(class, why))
@@ -69,6 +53,7 @@ pub async fn run(
     context: &Context,
     input: &mut BufReader<ReadHalf>,
     output: &mut WriteHalf,
+    address: &str,
 ) -> Result<Login, Fatal> {
     let mut preamble = [0; 7];
     input.read_exact(&mut preamble).await?;
@@ -100,14 +85,18 @@ pub async fn run(
     };
     let (_, claims): (_, ConnectionContext) = expect(input, call::CONTEXT).await?;
     let user = claims.user.unwrap_or_default();
-    let why = match (credential, user.effective) {
-        (Some(id), _) => return Ok(Login::Credential(id)),
-        _ if !context.own.simple => NEEDS_TOKEN.to_owned(),
-        (None, Some(name)) if user.real.is_some_and(|real| real != name) => {
-            format!("cannot impersonate {name}: proxy users are not supported")
-        }
-        (None, Some(name)) => return Ok(Login::Claimed(name)),
-        (None, None) => "the connection context names no user".to_owned(),
+    let login = |identity, acts_for| Login {
+        identity,
+        acts_for,
+        address: address.to_owned(),
+    };
+    let why = match (credential, user.effective, user.real) {
+        // Without a real user, a client merely repeats its login name, which need not be that of its token.
+        (Some(id), name, real) => return Ok(login(Identity::Credential(id), real.and(name))),
+        _ if !context.own.simple => NEEDS_TOKEN,
+        (None, Some(name), Some(real)) => return Ok(login(Identity::Claimed(real), Some(name))),
+        (None, Some(name), None) => return Ok(login(Identity::Claimed(name), None)),
+        (None, None, _) => "the connection context names no user",
     };
     let (first_call, _) = receive(input).await?;
     Err(Fatal::of_call(
@@ -175,12 +164,7 @@ async fn negotiate(
 async fn verify(context: &Context, nonce: &str, response: &str) -> Result<(u64, String), Fatal> {
     let fields = digest::fields(response);
     let field = |name| fields.get(name).copied().unwrap_or_default();
-    let foreign = || {
-        refused(
-            class::INVALID_TOKEN,
-            "the token was not issued by this boomfs cluster",
-        )
-    };
+    let foreign = || Fatal::new(detail::UNAUTHORIZED, &foreign_token());
     let identifier = digest::decode(field("username")).ok_or_else(foreign)?;
     let id = tokens::credential_id(&identifier).ok_or_else(foreign)?;
     let credential = context.accounts.credential(id).await;
