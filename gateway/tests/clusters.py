@@ -86,6 +86,12 @@ class Processes:
         if process.poll() is not None:
             raise RuntimeError(f"{name} did not start: {log.read_text()[-2000:]}")
 
+    def announced(self, name: str, what: str) -> str:
+        """The URL in the line of a process's log that starts with `what`."""
+        log = self.directory / f"{name}.log"
+        wait_for(what, lambda: f"\n{what}: " in log.read_text())
+        return log.read_text().split(f"\n{what}: ")[1].split()[0]
+
     def kill(self, name: str) -> None:
         self.running[name].kill()
         self.running[name].wait(DEADLINE_SECONDS)
@@ -104,7 +110,15 @@ class Processes:
     def java(self, source: Path, *arguments: str | Path) -> str:
         """Compiles and runs a Hadoop client with the configuration in `conf`."""
         lint = ["-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
-        self.run("javac", *lint, "-cp", client_jars(), "-d", "classes", source)
+        paths: list[str | Path] = [
+            "-cp",
+            client_jars(),
+            "-sourcepath",
+            source.parent,
+            "-d",
+            "classes",
+        ]
+        self.run("javac", *lint, *paths, source)
         classpath = f"conf:classes:{client_jars()}"
         return self.run("java", "-cp", classpath, source.stem, *arguments)
 
@@ -142,6 +156,12 @@ class Boomfs(Processes):
         if gateways:
             self.run(binary, "hdfs", "config", "conf", self.find)
 
+    def add_partition(self, path: str) -> None:
+        address = self.address()
+        own = [f"--listen={address}", f"--partition-of={self.namenodes[0]}"]
+        self.start("partition", self.binary, "namenode", "--data=partition", *own)
+        self.run(self.binary, "partition", "add", path, address, self.find)
+
     def mount(self) -> Path:
         path = self.directory / "mnt"
         self.start("mount", self.binary, "mount", path, self.find)
@@ -162,6 +182,7 @@ class Hdfs(Processes):
             "dfs.namenode.name.dir": f"file://{self.directory}/nn",
             "dfs.namenode.http-address": "127.0.0.1:0",
             "dfs.namenode.acls.enabled": "true",
+            "dfs.namenode.safemode.extension": "0",
             "dfs.webhdfs.enabled": "false",
             "dfs.permissions.superusergroup": "root",
             "dfs.datanode.address": "127.0.0.1:0",
@@ -183,12 +204,16 @@ class Hdfs(Processes):
         packages = ["java.lang", "java.nio", "java.net", "sun.nio.ch", "sun.net.dns"]
         java = ["java", "-Xmx2g", "-cp", f"conf:{jars}/*"]
         java += [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in packages]
+        self.jvm = java
         server = "org.apache.hadoop.hdfs.server"
         self.run(*java, f"{server}.namenode.NameNode", "-format")
         self.start("nn", *java, f"{server}.namenode.NameNode", ready="RPC up at")
         for n in range(3):
             data = f"-Ddfs.datanode.data.dir=file://{self.directory}/dn{n}"
             self.start(f"dn{n}", *java, f"{server}.datanode.DataNode", data, ready="")
+        self.wait_for_datanodes()
+
+    def wait_for_datanodes(self) -> None:
         log = self.directory / "nn.log"
         wait_for("DataNodes", lambda: log.read_text().count("Adding new storage") >= 3)
 

@@ -1,0 +1,212 @@
+"""WebHDFS with fsspec, the `hdfs` package, Java and plain HTTP, beside a mount."""
+
+import http.client
+import os
+import random
+import unittest
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import fsspec
+import hdfs
+import requests
+from clusters import BINARY, Boomfs, wait_for
+
+HERE = Path(__file__).resolve().parent
+MIB = 1 << 20
+DATA = random.Random(1).randbytes(5 * MIB + 7)
+NAMES = ["a b", "50%25 %", "c++", "k=v&?#;", "caf\u00e9"]
+
+
+class WebHdfs(unittest.TestCase):
+    """One gateway with token authentication."""
+
+    cluster: Boomfs
+    mount: Path
+    url: str
+    token: str
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cleanup = cls.enterClassContext(ExitStack())
+        cls.cluster = Boomfs(cleanup, 1, 1, "--webhdfs=127.0.0.1:0")
+        cls.mount = cls.cluster.mount()
+        cls.url = cls.cluster.announced("gw0", "webhdfs").removesuffix("/webhdfs/v1")
+        cls.token = (cls.cluster.directory / "conf/webhdfs.token").read_text()
+
+    def call(
+        self, method: str, path: str, op: str, data: Any = None, **params: Any
+    ) -> requests.Response:
+        params = {"op": op, "delegation": self.token} | params
+        url = f"{self.url}/webhdfs/v1{path}"
+        return requests.request(method, url, params=params, data=data, timeout=60)
+
+    def assert_fails(self, reply: requests.Response, code: int, name: str) -> None:
+        error = reply.json()["RemoteException"]
+        self.assertEqual((reply.status_code, error["exception"]), (code, name), error)
+
+    def token_of(self, user: str, uid: int) -> str:
+        boomfs, find = self.cluster.run, self.cluster.find
+        boomfs(BINARY, "account", "add", user, f"--uid={uid}", find)
+        boomfs(BINARY, "hdfs", "config", user, f"--user={user}", find)
+        return (self.cluster.directory / user / "webhdfs.token").read_text()
+
+    def test_fsspec(self) -> None:
+        port = int(self.url.rpartition(":")[2])
+        fs = fsspec.filesystem("webhdfs", host="127.0.0.1", port=port, token=self.token)
+        top = self.mount / "fsspec"
+        for name in NAMES:
+            with fs.open(f"/fsspec/{name}", "wb", block_size=2 * MIB) as file:
+                file.write(DATA[: 3 * MIB])
+                file.write(DATA[3 * MIB :])
+            self.assertEqual((top / name).read_bytes(), DATA)
+            (top / name).write_text(name)
+            self.assertEqual(fs.cat_file(f"/fsspec/{name}", 1), name.encode()[1:])
+        self.assertEqual(fs.ls("/fsspec"), sorted(f"/fsspec/{n}" for n in NAMES))
+        fs.mv("/fsspec/a b", "/fsspec/d+ %20")
+        fs.chmod("/fsspec/d+ %20", "600")
+        self.assertEqual((top / "d+ %20").stat().st_mode, 0o100600)
+        self.assertEqual(fs.content_summary("/fsspec")["fileCount"], len(NAMES))
+        self.assertRaises(FileNotFoundError, fs.info, "/fsspec/a b")
+        fs.rm("/fsspec", recursive=True)
+        wait_for("the removal", lambda: not top.exists())
+
+    def test_hdfs_package(self) -> None:
+        client = hdfs.TokenClient(self.url, token=self.token)
+        for name in NAMES:
+            path = f"/package/{name.replace('#', '')}"
+            client.write(path, iter([DATA[:9], DATA[9:]]), blocksize=MIB)
+            client.write(path, b"more", append=True)
+            self.assertEqual((self.mount / path[1:]).read_bytes(), DATA + b"more")
+            with client.read(path, offset=MIB - 1, length=2 * MIB) as reader:
+                self.assertEqual(reader.read(), DATA[MIB - 1 : 3 * MIB - 1])
+        self.assertRaises(hdfs.HdfsError, client.write, "/package/a b", b"again")
+        client.set_times("/package/a b", modification_time=5000)
+        self.assertEqual(client.status("/package/a b")["modificationTime"], 5000)
+
+    def test_java_agrees_with_its_own_hdfs_client(self) -> None:
+        (self.mount / "java").mkdir()
+        for name in NAMES:
+            (self.mount / "java" / name).write_text(name)
+        url = self.url.replace("http:", "webhdfs:")
+        self.cluster.java(HERE / "WebClient.java", url)
+        for name in NAMES:
+            copy = self.mount / "java/copies" / name
+            self.assertEqual(copy.read_text(), f"{name} appended")
+
+    def test_a_long_listing_with_names_that_hadoop_cannot_represent(self) -> None:
+        top = os.fsencode(self.mount / "many")
+        os.mkdir(top)
+        # The last name of the first page is one of those with a colon.
+        names = [b"%04d:" % n for n in range(1001)] + [b"latin\xe9"]
+        for name in names:
+            Path(os.fsdecode(top + b"/" + name)).touch()
+        Path(os.fsdecode(top + b"/latin\xe9")).write_text("found")
+        listed = self.call("GET", "/many", "LISTSTATUS").json()["FileStatuses"]
+        shown = [status["pathSuffix"] for status in listed["FileStatus"]]
+        self.assertEqual(shown[:-1], [f"{n:04}\uf03a" for n in range(1001)])
+        self.assertEqual(self.call("GET", f"/many/{shown[-1]}", "OPEN").text, "found")
+        self.assert_fails(
+            self.call("PUT", "/a:b", "MKDIRS"), 400, "InvalidPathException"
+        )
+
+    def test_errors_are_those_of_hdfs(self) -> None:
+        self.assertEqual(self.call("PUT", "/errors/f", "CREATE", b"x").status_code, 201)
+        for method, path, op, params, code, name in [
+            ("GET", "/none", "OPEN", {}, 404, "FileNotFoundException"),
+            ("GET", "/errors", "OPEN", {}, 404, "FileNotFoundException"),
+            ("POST", "/none", "APPEND", {}, 404, "FileNotFoundException"),
+            ("PUT", "/errors/f", "CREATE", {}, 403, "FileAlreadyExistsException"),
+            ("GET", "/errors/f", "OPEN", {"offset": 2}, 403, "IOException"),
+            (
+                "GET",
+                "/errors/f",
+                "OPEN",
+                {"offset": -1},
+                400,
+                "IllegalArgumentException",
+            ),
+            ("GET", "/errors/f", "DELETE", {}, 400, "IllegalArgumentException"),
+            (
+                "DELETE",
+                "/errors",
+                "DELETE",
+                {},
+                403,
+                "PathIsNotEmptyDirectoryException",
+            ),
+        ]:
+            self.assert_fails(self.call(method, path, op, **params), code, name)
+
+    def test_a_request_without_a_valid_token_gets_nothing(self) -> None:
+        (self.mount / "secret").write_text("secret")
+        # This character belongs to the password.
+        wrong = self.token[:40] + "AB"[self.token[40] == "A"] + self.token[41:]
+        for method, op in [("GET", "OPEN"), ("DELETE", "DELETE"), ("PUT", "CREATE")]:
+            claim = {"delegation": None, "user.name": "root"}
+            reply = self.call(method, "/secret", op, **claim)
+            self.assert_fails(reply, 401, "SecurityException")
+            for token in [wrong, "junk"]:
+                reply = self.call(method, "/secret", op, delegation=token)
+                self.assert_fails(reply, 403, "InvalidToken")
+        self.assertEqual((self.mount / "secret").read_text(), "secret")
+
+    def test_a_proxy_user_gets_a_token_for_another(self) -> None:
+        hive = self.token_of("hive", 3001)
+        self.token_of("alice", 3002)
+        self.call("PUT", "/open", "MKDIRS", permission="777")
+        refused = self.call("GET", "/", "LISTSTATUS", delegation=hive, doas="alice")
+        self.assert_fails(refused, 403, "AccessControlException")
+        allow = ["account", "proxy", "hive", "--users=*", "--hosts=127.0.0.0/8"]
+        self.cluster.run(BINARY, *allow, self.cluster.find)
+        refused = self.call("GET", "/", "LISTSTATUS", delegation=hive, doas="root")
+        self.assert_fails(refused, 403, "AccessControlException")
+        asked = {"delegation": hive, "doas": "alice", "renewer": "hive"}
+        issued = self.call("GET", "/", "GETDELEGATIONTOKEN", **asked)
+        token = issued.json()["Token"]["urlString"]
+        self.call("PUT", "/open/own", "CREATE", b"x", delegation=token)
+        self.assertEqual((self.mount / "open/own").stat().st_uid, 3002)
+        self.call("PUT", "/", "CANCELDELEGATIONTOKEN", delegation=hive, token=token)
+        refused = self.call("GET", "/open/own", "OPEN", delegation=token)
+        self.assert_fails(refused, 403, "InvalidToken")
+
+    def test_an_upload_is_streamed(self) -> None:
+        def pieces() -> Iterator[bytes]:
+            yield from [DATA[:MIB]] * 320
+
+        url = f"{self.url}/webhdfs/v1/large?op=CREATE&replication=1&delegation={self.token}"
+        location = requests.put(url, allow_redirects=False, timeout=60).headers[
+            "Location"
+        ]
+        self.assertEqual(requests.put(location, pieces(), timeout=120).status_code, 201)
+        self.assertEqual((self.mount / "large").stat().st_size, 320 * MIB)
+        self.assertLess(self.cluster.memory("gw0", "VmHWM"), 256 * MIB)
+
+    def test_an_interrupted_upload_releases_its_file(self) -> None:
+        connection = http.client.HTTPConnection(self.url.removeprefix("http://"))
+        target = f"/webhdfs/v1/cut?op=CREATE&data=true&delegation={self.token}"
+        connection.request("PUT", target, b"part", {"Content-Length": "100"})
+        wait_for("the file", lambda: self.call("GET", "/cut", "GETFILESTATUS").ok)
+        connection.close()
+        wait_for("the lease", lambda: self.call("POST", "/cut", "APPEND", b"!").ok)
+        self.assertEqual((self.mount / "cut").read_text(), "part!")
+
+    def test_an_address_beyond_loopback_has_tls_and_metrics_count(self) -> None:
+        cluster = self.cluster
+        own = ["--listen=127.0.0.1:0", "--webhdfs=0.0.0.0:0", "--http=127.0.0.1:0"]
+        cluster.start("tls", BINARY, "gateway", cluster.find, *own)
+        self.addCleanup(cluster.kill, "tls")
+        port = cluster.announced("tls", "webhdfs").rpartition(":")[2]
+        home = cluster.directory / "boomfs"
+        url = f"https://localhost:{port}/tls?op=CREATE&delegation={self.token}"
+        trusted = str(home / "webhdfs/tls.pem")
+        self.assertTrue(requests.put(url, b"five!", verify=trusted, timeout=60).ok)
+        self.assertEqual((self.mount / "tls").read_text(), "five!")
+        bearer = (home / "http/metrics.token").read_text().strip()
+        headers = {"Authorization": f"Bearer {bearer}"}
+        metrics = cluster.announced("tls", "metrics")
+        text = requests.get(metrics, headers=headers, timeout=60).text
+        self.assertRegex(text, r"boomfs_gateway_written_bytes_total\{.*\} 5")
+        self.assertRegex(text, r'boomfs_gateway_calls_total\{.*"CREATE"\} 2')
