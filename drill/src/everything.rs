@@ -13,6 +13,7 @@ mod audit;
 mod disks;
 mod faults;
 mod fuse;
+mod gateways;
 mod members;
 mod model;
 mod processes;

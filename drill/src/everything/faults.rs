@@ -5,7 +5,7 @@
 use super::run::{CLIENTS, DATANODES, Run};
 use super::testbed::{Node, Task};
 use super::workload::{WORK_MS, work, work_as, work_without};
-use super::{audit, disks, members, restore};
+use super::{audit, disks, gateways, members, restore};
 use anyhow::{Context, Result};
 use futures_util::future::{try_join, try_join_all};
 
@@ -31,6 +31,7 @@ pub const FAULTS: &[Fault] = &[
     }),
     ("restore", |run| Box::pin(restore::accept_backup(run))),
     ("restore-twice", |run| Box::pin(restore::change_backup(run))),
+    ("restart-gateways", |run| Box::pin(gateways::restart(run))),
 ];
 
 /// The longest outages: a usual one, and one after which a DataNode counts as dead.

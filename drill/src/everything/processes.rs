@@ -1,7 +1,7 @@
 //! A testbed of local processes and FUSE mounts.
 
 use super::fuse::Fuse;
-use super::run::{DATANODES, PARTITIONS};
+use super::run::{DATANODES, GATEWAYS, PARTITIONS};
 use super::testbed::{BLOCK_SIZE, CALL_TIMEOUT, Mount, NAMENODES, Node, Task, Testbed, root_addrs};
 use crate::cluster::Plan;
 use crate::{Engines, Port, Process, eventually, mounted};
@@ -91,6 +91,7 @@ impl Processes {
             |partition| (0..NAMENODES).map(move |slot| Node::NameNode { partition, slot });
         let nodes = PARTITIONS.into_iter().flat_map(namenodes);
         let nodes = nodes.chain((0..DATANODES).map(Node::DataNode));
+        let nodes = nodes.chain((0..GATEWAYS).map(Node::Gateway));
         let log = plan.folder.join("drill.log");
         Ok(Processes {
             plan: plan.clone(),
@@ -120,7 +121,7 @@ impl Processes {
     fn engine(&self, node: Node) -> Option<String> {
         match node {
             Node::NameNode { partition, slot } => self.engines.flag(partition as usize + slot),
-            Node::DataNode(_) => None,
+            Node::DataNode(_) | Node::Gateway(_) => None,
         }
     }
 
@@ -206,6 +207,7 @@ impl Testbed for Processes {
                 self.command(&["namenode", "--partition-of", &root_addrs(self).join(",")])
             }
             Node::DataNode(_) => self.client_command(&["datanode"]),
+            Node::Gateway(_) => self.client_command(&["gateway", "--hdfs-auth", "simple"]),
         };
         command
             .args(["--listen", &self.addr(node), "--data"])

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 pub const CLIENTS: usize = 3;
 pub const DATANODES: usize = 4;
+pub const GATEWAYS: usize = 2;
 pub const PARTITIONS: [u32; 2] = [0, 1];
 /// The directory with a quota.
 pub const QUOTA_DIR: &str = "/quota";
@@ -218,7 +219,7 @@ impl<'a> Run<'a> {
         self.testbed.tell(&format!("  start {node}"));
         let mut others = match node {
             Node::NameNode { partition, .. } => self.members(partition),
-            Node::DataNode(_) => Vec::new(),
+            Node::DataNode(_) | Node::Gateway(_) => Vec::new(),
         };
         others.retain(|other| *other != node);
         let join = others.iter().map(|other| self.testbed.addr(*other));

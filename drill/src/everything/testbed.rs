@@ -31,6 +31,8 @@ pub enum Node {
     },
     /// A DataNode.
     DataNode(usize),
+    /// An HDFS gateway with simple authentication. It has no disk.
+    Gateway(usize),
 }
 
 impl fmt::Display for Node {
@@ -38,6 +40,7 @@ impl fmt::Display for Node {
         match self {
             Node::NameNode { partition, slot } => write!(f, "namenode-{partition}-{slot}"),
             Node::DataNode(slot) => write!(f, "datanode-{slot}"),
+            Node::Gateway(slot) => write!(f, "gateway-{slot}"),
         }
     }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use boomfs_client::{BackupStream, Client, Config};
 use boomfs_datanode::DataNode;
 use boomfs_drill::everything::testbed::{BLOCK_SIZE, Mount, Node, Task, Testbed, root_addrs};
+use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 use boomfs_namenode::server::partition;
@@ -120,6 +121,17 @@ impl Testbed for Machines {
                     let config =
                         boomfs_datanode::Config::new(DATA, self.addr(node), root_addrs(self));
                     Box::new(DataNode::start(self.host(node), config).await?)
+                }
+                Node::Gateway(_) => {
+                    let config = boomfs_gateway::Config {
+                        client: Config::new(root_addrs(self), node.to_string()),
+                        listen: self.addr(node),
+                        advertise: None,
+                        host: node.to_string(),
+                        auth: Auth::Simple,
+                        local_accounts: None,
+                    };
+                    Box::new(Gateway::start(self.host(node), config).await?)
                 }
             };
             self.running.borrow_mut().insert(node, server);
