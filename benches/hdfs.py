@@ -5,14 +5,14 @@ Needs a JDK, `pip install pyspark==4.0.1`, the jars of pyspark 2.4.8, and:
     cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example hdfs_load
 
 Each side has one NameNode and three DataNodes as separate processes. Neither encrypts
-file data. The first rounds warm the JVMs up and are not counted.
+file data. The files that the tasks use are written first, and then all servers are
+restarted. The first rounds warm the JVMs up and are not counted.
 """
 
 import argparse
 import os
 import sys
 import time
-from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -23,56 +23,101 @@ os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
 sys.path += [str(ROOT / "gateway/tests"), str(ROOT / "examples/hadoop")]
 
 import parquet
-from clusters import BINARY, Boomfs, Hdfs
+from clusters import BINARY, Boomfs, Hdfs, Processes
 from pyspark.sql import SparkSession
 
-LOADS = {"metadata": 20_000, "stream": 1024, "streams": 200}
+FILES = 20_000
 SPARK_ROWS = 5_000_000
 WARM_UP = 2
 
+# The rows of each task: a name, the command of hdfs_load that makes its files before
+# the restart, if any, and the command that is measured. {n} is the round.
+TREE = f"fill /tree {FILES}"
+TASKS = {
+    "metadata": [
+        ("create and close", "", f"create /new {FILES}"),
+        ("stat", TREE, f"stat /tree {FILES}"),
+        ("list 200 entries", TREE, f"list /tree {FILES}"),
+        ("rename", TREE, f"rename /tree {FILES}"),
+        ("delete", f"create /old{{n}} {FILES}", f"delete /old{{n}} {FILES}"),
+    ],
+    "stream": [
+        ("write MiB, 1 at once", "", "write /new 1 1024"),
+        ("read MiB, 1 at once", "write /one 1 1024", "read /one 1 1024"),
+    ],
+    "streams": [
+        ("write MiB, 200 at once", "", "write /new 200 8"),
+        ("read MiB, 200 at once", "write /many 200 8", "read /many 200 8"),
+    ],
+    "spark": [("Spark Parquet, 1,000 rows", "", "spark")],
+}
 
-def spark_rate(url: str) -> dict[str, float]:
+
+def spark_rate(url: str) -> float:
     builder = SparkSession.builder.master("local[2]")
     spark = builder.config("spark.ui.showConsoleProgress", "false").getOrCreate()
     start = time.perf_counter()
     totals = parquet.write_and_sum(spark, f"{url}/sales", SPARK_ROWS)
     assert sum(totals.values()) == SPARK_ROWS // 1000 * sum(range(1000))
-    return {
-        "Spark Parquet, 1,000 rows": SPARK_ROWS / 1000 / (time.perf_counter() - start)
-    }
+    return SPARK_ROWS / 1000 / (time.perf_counter() - start)
+
+
+def rate(cluster: Processes, url: str, command: str) -> float:
+    if command == "spark":
+        return spark_rate(url)
+    load = BINARY.parent / "examples/hdfs_load"
+    os.sync()
+    measured = float(cluster.run(load, url, *command.split()))
+    cluster.run(load, url, "remove", "/new", "0")
+    return measured
+
+
+def restart(ours: Boomfs, theirs: Hdfs) -> None:
+    os.sync()
+    for cluster in (ours, theirs):
+        for name in cluster.running:
+            cluster.kill(name)
+    for name in ours.running:
+        ours.start(name)
+    for name in theirs.running:
+        theirs.start(name, ready="RPC up at" if name == "nn" else "")
+    theirs.wait_for_datanodes()
+    theirs.run(
+        *theirs.jvm, "org.apache.hadoop.hdfs.tools.DFSAdmin", "-safemode", "wait"
+    )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("jars", type=Path, help="pyspark/jars of pyspark 2.4.8")
-    parser.add_argument("tasks", nargs="*", default=[*LOADS, "spark"])
+    parser.add_argument("tasks", nargs="*", default=[*TASKS])
     parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
+    rows = [row for task in args.tasks for row in TASKS[task]]
+    rounds = range(WARM_UP + args.rounds)
     with ExitStack() as cleanup:
         ours = Boomfs(cleanup, 1, 1, "--hdfs-auth=simple", "--plaintext-data")
         theirs = Hdfs(cleanup, args.jars.resolve())
-        urls = [f"hdfs://{ours.gateways[0]}", f"hdfs://{theirs.namenode}"]
+        sides: list[tuple[Processes, str]] = [
+            (ours, f"hdfs://{ours.gateways[0]}"),
+            (theirs, f"hdfs://{theirs.namenode}"),
+        ]
+        made = {make.format(n=n) for _, make, _ in rows for n in rounds if make}
+        for command in sorted(made):
+            for side in sides:
+                rate(*side, command)
+        restart(ours, theirs)
 
-        def run(task: str, url: str) -> dict[str, float]:
-            if task == "spark":
-                return spark_rate(url)
-            load = BINARY.parent / "examples/hdfs_load"
-            lines = ours.run(load, url, task, str(LOADS[task])).splitlines()
-            return {name: float(rate) for name, rate in (x.split("\t") for x in lines)}
-
-        print(f"{'per second, median':28}{'boomfs':>9}{'HDFS':>9}{'ratio':>7}")
-        for task in args.tasks:
-            rates: dict[str, list[float]] = defaultdict(list)
-            for _ in range(WARM_UP + args.rounds):
-                for url in urls:
-                    os.sync()
-                    for name, rate in run(task, url).items():
-                        rates[name].append(rate)
-            for name, both in rates.items():
-                a, b = (median(both[2 * WARM_UP + side :: 2]) for side in (0, 1))
-                print(f"{name:28}{a:9.0f}{b:9.0f}{a / b:7.2f}", flush=True)
-        status = Path(f"/proc/{ours.running['gw0'].pid}/status").read_text()
-        print("gateway peak memory:", status.split("VmHWM:")[1].splitlines()[0].strip())
+        print(f"{'per second, median':28}{'boomfs':>9}{'HDFS':>9}{'ratio':>7}  rounds")
+        for name, _, command in rows:
+            pairs = [
+                [rate(*side, command.format(n=n)) for side in sides] for n in rounds
+            ]
+            a, b = (median(side) for side in zip(*pairs[WARM_UP:], strict=True))
+            ratios = sorted(x / y for x, y in pairs[WARM_UP:])
+            spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
+            print(f"{name:28}{a:9.0f}{b:9.0f}{a / b:7.2f}  {spread}", flush=True)
+        print(f"gateway peak memory: {ours.memory('gw0', 'VmHWM') >> 20} MiB")
 
 
 if __name__ == "__main__":

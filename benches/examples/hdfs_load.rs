@@ -1,6 +1,6 @@
-//! Measures an HDFS server with the hdfs-native client, for `benches/hdfs.py`. It prints one `name<TAB>rate` per line.
+//! Measures an HDFS server with the hdfs-native client, for `benches/hdfs.py`. It prints the rate per second.
 //!
-//! `hdfs_load URL metadata FILES`, `hdfs_load URL stream MIB` or `hdfs_load URL streams COUNT`.
+//! `hdfs_load URL TASK DIR FILES [MIB]`. The tasks `create`, `fill` and `write` make the files that the others use.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Result, bail, ensure};
@@ -13,47 +13,39 @@ const IN_FLIGHT: usize = 64;
 const PER_DIRECTORY: usize = 200;
 const MIB: usize = 1 << 20;
 
-/// Runs `count` calls, `in_flight` at a time, and prints `units` per second.
+/// Runs `count` calls, `in_flight` at a time, and returns their rate.
 async fn measure(
-    name: &str,
-    (count, in_flight, units): (usize, usize, usize),
+    count: usize,
+    in_flight: usize,
     call: impl AsyncFn(usize) -> Result<()>,
-) -> Result<()> {
+) -> Result<f64> {
     let start = Instant::now();
-    stream::iter(0..count)
-        .map(|n| call(n))
+    let calls = stream::iter(0..count).map(|n| call(n));
+    calls
         .buffer_unordered(in_flight)
         .try_collect::<()>()
         .await?;
-    println!(
-        "{name}\t{:.0}",
-        units as f64 / start.elapsed().as_secs_f64()
-    );
-    Ok(())
+    Ok(count as f64 / start.elapsed().as_secs_f64())
 }
 
-async fn metadata(client: &Client, top: &str, files: usize) -> Result<()> {
+async fn metadata(client: &Client, task: &str, top: &str, files: usize) -> Result<f64> {
     let dirs = files / PER_DIRECTORY;
     let path = |n: usize, name: &str| format!("{top}/{}/{name}-{n}", n % dirs);
-    for dir in 0..dirs {
-        client.mkdirs(&format!("{top}/{dir}"), 0o755, true).await?;
-    }
-    let each = |count| (count, IN_FLIGHT, count);
     let create = async |n| {
-        Ok(client
+        let mut file = client
             .create(&path(n, "a"), WriteOptions::default())
-            .await?
-            .close()
-            .await?)
+            .await?;
+        if task == "fill" {
+            file.write_bytes(Bytes::from(vec![n as u8; 1024])).await?;
+        }
+        Ok(file.close().await?)
     };
-    measure("create and close", each(files), create).await?;
     let stat = async |n| {
         Ok(client
             .get_file_info(&path(n % files, "a"))
             .await
             .map(drop)?)
     };
-    measure("stat", each(3 * files), stat).await?;
     let list = async |n| {
         let listed = client
             .list_status(&format!("{top}/{}", n % dirs), false)
@@ -65,37 +57,47 @@ async fn metadata(client: &Client, top: &str, files: usize) -> Result<()> {
         );
         Ok(())
     };
-    measure("list 200 entries", each(files / 10), list).await?;
-    let rename = async |n| Ok(client.rename(&path(n, "a"), &path(n, "b"), false).await?);
-    measure("rename", each(files), rename).await?;
+    // Every file ends with its old name.
+    let rename = async |n| {
+        let (old, new) = if n < files { ("a", "b") } else { ("b", "a") };
+        Ok(client
+            .rename(&path(n % files, old), &path(n % files, new), false)
+            .await?)
+    };
     let delete = async |n| {
         ensure!(
-            client.delete(&path(n, "b"), false).await?,
+            client.delete(&path(n, "a"), false).await?,
             "nothing to delete"
         );
         Ok(())
     };
-    measure("delete", each(files), delete).await
+    match task {
+        "create" | "fill" => {
+            for dir in 0..dirs {
+                client.mkdirs(&format!("{top}/{dir}"), 0o755, true).await?;
+            }
+            measure(files, IN_FLIGHT, create).await
+        }
+        "stat" => measure(5 * files, IN_FLIGHT, stat).await,
+        "list" => measure(files / 2, IN_FLIGHT, list).await,
+        "rename" => measure(2 * files, IN_FLIGHT, rename).await,
+        "delete" => measure(files, IN_FLIGHT, delete).await,
+        other => bail!("unknown task {other}"),
+    }
 }
 
-/// Writes and then reads `files` files at once. Rates are in MiB/s.
-async fn streams(client: &Client, top: &str, files: usize, mib: usize) -> Result<()> {
+/// Writes or reads all files at once. The rate is in MiB.
+async fn streams(client: &Client, task: &str, top: &str, files: usize, mib: usize) -> Result<f64> {
     let piece =
         Bytes::from_iter((0..MIB as u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8));
-    let all = (files, files, files * mib);
     let write = async |n| {
-        let mut file = client
-            .create(
-                &format!("{top}/{n}"),
-                WriteOptions::default().replication(3),
-            )
-            .await?;
+        let options = WriteOptions::default().replication(3);
+        let mut file = client.create(&format!("{top}/{n}"), options).await?;
         for _ in 0..mib {
             file.write_bytes(piece.clone()).await?;
         }
         Ok(file.close().await?)
     };
-    measure(&format!("write MiB, {files} at once"), all, write).await?;
     let read = async |n| {
         let file = client.read(&format!("{top}/{n}")).await?;
         let data = file.read_range_stream(0, file.file_length());
@@ -105,23 +107,26 @@ async fn streams(client: &Client, top: &str, files: usize, mib: usize) -> Result
         ensure!(length == mib * MIB, "read {length} bytes");
         Ok(())
     };
-    measure(&format!("read MiB, {files} at once"), all, read).await
+    let rate = match task {
+        "write" => measure(files, files, write).await?,
+        "read" => measure(files, files, read).await?,
+        other => bail!("unknown task {other}"),
+    };
+    Ok(rate * mib as f64)
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().collect();
-    let [_, url, task, amount] = args.as_slice() else {
-        bail!("usage: hdfs_load URL metadata FILES | stream MIB | streams COUNT");
+    let [_, url, task, top, files, mib @ ..] = args.as_slice() else {
+        bail!("usage: hdfs_load URL TASK DIR FILES [MIB]");
     };
     let client = ClientBuilder::new().with_url(url).build()?;
-    let (top, amount) = (format!("/load-{}", std::process::id()), amount.parse()?);
-    match task.as_str() {
-        "metadata" => metadata(&client, &top, amount).await?,
-        "stream" => streams(&client, &top, 1, amount).await?,
-        "streams" => streams(&client, &top, amount, 8).await?,
-        other => bail!("unknown task {other}; use metadata, stream or streams"),
-    }
-    client.delete(&top, true).await?;
+    let rate = match mib {
+        [] if task == "remove" => f64::from(client.delete(top, true).await?),
+        [] => metadata(&client, task, top, files.parse()?).await?,
+        [mib, ..] => streams(&client, task, top, files.parse()?, mib.parse()?).await?,
+    };
+    println!("{rate:.0}");
     Ok(())
 }
