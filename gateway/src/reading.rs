@@ -1,8 +1,8 @@
 //! Reading one block of a file for a client.
 //!
-//! **Invariant:** all bytes that a client gets come from the version that it opened. Between reading a piece and
-//! sending it, the gateway asks the NameNode whether the file was rewritten. If the block has only left the file, by a truncation or
-//! deletion, the client gets the rest of it, because the same request keeps its replicas (`blocks/pins.olg`).
+//! Between reading a piece and sending it, the gateway asks the NameNode whether the file was rewritten since the client
+//! opened it, and fails the transfer if so. If the block has only left the file, by a truncation or deletion, the client
+//! gets the rest of it, because the same request keeps its replicas (`blocks/pins.olg`).
 
 use crate::context::Context;
 use crate::exception::{Exception, Result, class, unexpected};

@@ -12,7 +12,6 @@ use boomfs_client::{Answer, At, Attr, Caller, Error, Ino, Kind, Mode, Op, ReadOp
 use boomfs_wire::Account;
 use md5::{Digest, Md5};
 
-#[derive(Clone)]
 pub struct Call<'a> {
     pub context: &'a Context,
     pub user: &'a User,
