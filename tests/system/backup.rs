@@ -201,11 +201,16 @@ fn a_cluster_that_lost_all_namenodes_is_restored_from_a_backup() -> Result<()> {
         "XDG_CONFIG_HOME=none $BOOMFS status --data nn0 --namenodes {}",
         cluster.addr(0)
     ))?;
-    let early = cluster.run("XDG_CONFIG_HOME=stolen $BOOMFS fs --timeout 1 ls /")?;
-    ensure!(
-        early.code != Some(0) && early.stderr.contains("revoked certificates first"),
-        "{early}"
-    );
+    // On a busy machine, the client's one second can end before the NameNode has answered.
+    eventually(MINUTE, "the refusal of the stolen certificate", || {
+        let early = cluster.run("XDG_CONFIG_HOME=stolen $BOOMFS fs --timeout 1 ls /")?;
+        assert_ne!(early.code, Some(0), "{early}");
+        ensure!(
+            early.stderr.contains("revoked certificates first"),
+            "{early}"
+        );
+        Ok(())
+    })?;
     cluster.start_datanodes(4)?;
     alone.kill()?;
     cluster.start_namenodes()?;
