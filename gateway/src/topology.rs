@@ -107,17 +107,10 @@ impl Topology {
         length: usize,
     ) -> Vec<Datanode> {
         let gateways = self.ordered(client, exclude, seed);
-        let member = |(place, gateway): (usize, &&GatewayInfo)| match place < gateways.len() {
-            true => self.as_datanode(gateway, ""),
-            false => self.as_datanode(gateway, &format!("#{place}")),
-        };
-        gateways
-            .iter()
-            .cycle()
-            .take(length)
-            .enumerate()
-            .map(member)
-            .collect()
+        self.members(&gateways, length, |place| match place < gateways.len() {
+            true => String::new(),
+            false => format!("#{place}"),
+        })
     }
 
     /// A pipeline to replace a failed one. It starts with this gateway, which is known to work. Every ID ends with `label`.
@@ -130,15 +123,19 @@ impl Topology {
     ) -> Vec<Datanode> {
         let mut gateways = self.ordered(client, &[], seed);
         gateways.sort_by_key(|gateway| Some(*gateway) != self.gateways.first());
-        let member = |(place, gateway): (usize, &&GatewayInfo)| {
-            self.as_datanode(gateway, &format!("#{place}{label}"))
-        };
-        gateways
-            .iter()
-            .cycle()
-            .take(length)
-            .enumerate()
-            .map(member)
+        self.members(&gateways, length, |place| format!("#{place}{label}"))
+    }
+
+    /// Repeats the gateways until there are `length`. `suffix` gives the end of the ID at each position.
+    fn members(
+        &self,
+        gateways: &[&GatewayInfo],
+        length: usize,
+        suffix: impl Fn(usize) -> String,
+    ) -> Vec<Datanode> {
+        (0..length)
+            .zip(gateways.iter().cycle())
+            .map(|(place, gateway)| self.as_datanode(gateway, &suffix(place)))
             .collect()
     }
 
