@@ -5,6 +5,7 @@ mod types;
 pub use types::{DirItem, Open, Space};
 
 use crate::{real, sim};
+use bytes::Bytes;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -90,11 +91,20 @@ impl File {
     /// # Errors
     /// As [`File::write_at`]. Ranges after the failed one are not written.
     pub async fn write_runs(&self, runs: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
+        let runs = runs.into_iter().map(|(at, data)| (at, vec![data.into()]));
+        self.write_gathered(runs.collect()).await
+    }
+
+    /// Like [`File::write_runs`], for ranges whose data is in several parts.
+    ///
+    /// # Errors
+    /// As [`File::write_runs`].
+    pub async fn write_gathered(&self, runs: Vec<(u64, Vec<Bytes>)>) -> io::Result<()> {
         match &self.0 {
-            Inner::Real(file) => real::write_runs(file.clone(), runs).await,
+            Inner::Real(file) => real::write_gathered(file.clone(), runs).await,
             Inner::Sim(file) => {
-                for (offset, data) in runs {
-                    file.write_at(offset, &data).await?;
+                for (offset, parts) in runs {
+                    file.write_at(offset, &parts.concat()).await?;
                 }
                 Ok(())
             }

@@ -7,12 +7,13 @@
 
 use crate::shortage::{RETRY_PAUSE, describe, is_shortage};
 use crate::{DirItem, Open, Space};
+use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use std::cell::Cell;
 use std::fs;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
-use std::io::{self, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
@@ -442,10 +443,28 @@ pub(crate) async fn punch(file: Arc<fs::File>, ranges: Vec<Range<u64>>) -> io::R
     .await
 }
 
-pub(crate) async fn write_runs(file: Arc<fs::File>, runs: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
+pub(crate) async fn write_gathered(
+    file: Arc<fs::File>,
+    runs: Vec<(u64, Vec<Bytes>)>,
+) -> io::Result<()> {
     blocking(move || {
-        runs.iter()
-            .try_for_each(|(offset, data)| file.write_all_at(data, *offset))
+        for (mut offset, parts) in runs {
+            let filled = parts.iter().filter(|part| !part.is_empty());
+            let mut slices = Vec::from_iter(filled.map(|part| IoSlice::new(part)));
+            let mut left = slices.as_mut_slice();
+            while !left.is_empty() {
+                match rustix::io::pwritev(&*file, left, offset) {
+                    Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                    Ok(written) => {
+                        offset += written as u64;
+                        IoSlice::advance_slices(&mut left, written);
+                    }
+                    Err(rustix::io::Errno::INTR) => {}
+                    Err(e) => return Err(e.into()),
+                }
+            }
+        }
+        Ok(())
     })
     .await
 }

@@ -52,8 +52,7 @@ pub(super) async fn write_chunks(file: &File, layout: Layout, pieces: &[Piece]) 
         if is_zero(&first.data) {
             holes.push(at..at + run.len() as u64 * CHUNK64);
         } else {
-            let data: Vec<&[u8]> = run.iter().map(|p| &*p.data).collect();
-            writes.push((at, data.concat()));
+            writes.push((at, run.iter().map(|p| p.data.clone()).collect()));
         }
     }
     if !holes.is_empty() {
@@ -68,9 +67,12 @@ pub(super) async fn write_chunks(file: &File, layout: Layout, pieces: &[Piece]) 
     for run in pieces.chunk_by(Piece::is_followed_by) {
         let [first, ..] = run else { continue };
         let crcs: Vec<u32> = run.iter().map(|p| p.crc).collect();
-        writes.push((layout.slot_at(first.chunk), encode_slots(&crcs)));
+        writes.push((
+            layout.slot_at(first.chunk),
+            vec![encode_slots(&crcs).into()],
+        ));
     }
-    file.write_runs(writes).await
+    file.write_gathered(writes).await
 }
 
 /// The chunks of a replica that take no space: a bitmap, which stays empty for a dense replica.

@@ -92,6 +92,12 @@ impl Dirty {
             if let Some(place) = piece.get_mut(at..at + overlap) {
                 place.copy_from_slice(over);
             }
+            let needed = piece.len() + rest.len();
+            if needed > piece.capacity() {
+                // Doubling an odd size would overshoot the cell, and copy the piece when it is nearly full.
+                let room = needed.next_power_of_two().min((cell_end - start) as usize);
+                piece.reserve_exact(room - piece.len());
+            }
             piece.extend_from_slice(rest);
             self.cost += rest.len();
         } else {
