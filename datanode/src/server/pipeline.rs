@@ -11,6 +11,7 @@ use boomfs_wire::{
     NodeAddr, NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,10 @@ use std::time::Duration;
 const OPEN: Duration = Duration::from_secs(5);
 /// Timeout for a packet or close, at the first member.
 pub(super) const PACKET: Duration = Duration::from_secs(10);
+
+/// A replica is synced whenever so many consecutive bytes have arrived. The disk then works while the client sends, and
+/// little is left for the sync at the end of the block.
+const SYNC_BEHIND: u64 = 8 << 20;
 
 type Failed = Vec<(NodeId, Failure)>;
 
@@ -41,6 +46,8 @@ pub(crate) struct Pipeline {
     behind: usize,
     /// Members that failed since the open.
     failed: Failed,
+    /// The latest run of consecutive writes that no sync has covered.
+    streamed: Range<u64>,
 }
 
 /// The contents of [`ToDataNode::OpenPipeline`].
@@ -161,6 +168,7 @@ impl Pipeline {
             behind: behind.members.len(),
             next: behind.next,
             failed: Vec::new(),
+            streamed: 0..0,
         };
         Ok((pipeline, opened))
     }
@@ -185,6 +193,7 @@ impl Pipeline {
         let block = self.writer.replica.block;
         let filled = fill(&self.context, block, &parts, &body)?;
         let deadline = within(PACKET, Duration::from_secs(2), self.behind);
+        let syncs_behind = self.note_streamed(&parts, sync);
         let writer = self.writer.clone();
         let here = detached(async move {
             let Writer { replica, token } = &writer;
@@ -199,11 +208,30 @@ impl Pipeline {
             }
             if sync {
                 replica.sync().await?;
+            } else if syncs_behind {
+                // After an error the replica is bad or stays dirty, as after a failed flush.
+                let replica = Arc::clone(replica);
+                boomfs_io::spawn(async move { replica.sync().await });
             }
             Ok(())
         });
         let message = ToDataNode::Packet { parts, sync };
         Ok(self.both(here, &message, &body, deadline).await)
+    }
+
+    /// Returns whether a packet completes a run of [`SYNC_BEHIND`] bytes.
+    fn note_streamed(&mut self, parts: &[PacketRange], sync: bool) -> bool {
+        for part in parts {
+            if part.offset != self.streamed.end {
+                self.streamed.start = part.offset;
+            }
+            self.streamed.end = part.offset.saturating_add(part.length);
+        }
+        let is_due = self.streamed.end - self.streamed.start >= SYNC_BEHIND;
+        if is_due || sync {
+            self.streamed.start = self.streamed.end;
+        }
+        is_due
     }
 
     /// Makes each member copy a range from its own replica of another block.
