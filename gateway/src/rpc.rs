@@ -96,6 +96,9 @@ impl Connection<'_> {
         let io = &self.context.io;
         // A stream keeps a partly read frame while a finished call is answered.
         let mut requests = pin!(stream::unfold(input, |input| async {
+            if let Some(request) = frame::take_buffered(input) {
+                return Some((Ok(Some(request)), input));
+            }
             let request = io.timeout(IDLE, frame::read(input, REQUEST)).await;
             Some((request.unwrap_or(Ok(None)), input))
         }));

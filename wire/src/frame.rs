@@ -19,7 +19,7 @@
 
 mod unknown;
 
-pub use unknown::{UnknownRequest, read_known_message, read_request_after};
+pub use unknown::{UnknownRequest, parse_request, read_known_message, read_request_after};
 
 use bincode::Options;
 use bytes::{Bytes, BytesMut};

@@ -200,7 +200,7 @@ impl Metadata {
             limit,
         };
         let Ok(Answer::DelegatedPage(page)) =
-            self.session.ask(&Caller::CHECKED, op, deadline).await
+            self.session.ask(&Caller::CHECKED, &op, deadline).await
         else {
             return None;
         };

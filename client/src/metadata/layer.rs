@@ -269,7 +269,7 @@ impl Metadata {
                         end: page.end,
                     })
                 }
-                _ => self.session.ask(caller, op.clone(), deadline).await,
+                _ => self.session.ask(caller, &op, deadline).await,
             };
             match answer {
                 Err(Error::Refused(failure)) if failure.errno == errno::EAGAIN => {

@@ -27,10 +27,10 @@ pub struct QueryStream {
 
 impl Metadata {
     pub async fn open_query(&self, request: QueryRequest) -> Result<QueryStream, Error> {
-        let (subject, deadline) = (Subject::bare("query"), self.deadline());
+        let (subject, deadline) = (|| Subject::bare("query"), self.deadline());
         let is_subscription = request.mode.is_subscription();
         let enqueue = |state: &mut State<Cache>| state.query(request);
-        let started = self.session.start_request(&subject, deadline, enqueue);
+        let started = self.session.start_request(subject, deadline, enqueue);
         Ok(QueryStream {
             request: started.await?,
             is_subscription,

@@ -233,7 +233,7 @@ impl Router {
             let asked_ns = meta.io.mono_ns();
             let answer = meta
                 .session
-                .ask(&Caller::CHECKED, ReadOp::Partitions, deadline)
+                .ask(&Caller::CHECKED, &ReadOp::Partitions, deadline)
                 .await?;
             let Answer::Partitions {
                 own,

@@ -261,19 +261,24 @@ impl<H: Hooks> Session<H> {
     }
 
     pub async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
-        let Pending {
-            subject,
-            answer,
-            deadline,
-        } = pending;
-        match self.within(deadline, answer).await {
-            None => Err(self.timed_out(subject, deadline)),
-            Some(Err(_)) => Err(self.closed(subject)),
+        let outcome = self.within(pending.deadline, pending.answer).await;
+        self.result(outcome, pending.deadline, || pending.subject)
+    }
+
+    fn result(
+        &self,
+        outcome: Option<Result<Outcome, oneshot::error::RecvError>>,
+        deadline: Deadline,
+        subject: impl FnOnce() -> Subject,
+    ) -> Result<Answer, Error> {
+        match outcome {
+            None => Err(self.timed_out(subject(), deadline)),
+            Some(Err(_)) => Err(self.closed(subject())),
             Some(Ok(Outcome::Answered(result))) => Ok(result?),
             Some(Ok(Outcome::SessionLost)) => Err(Error::SessionLost {
-                what: subject.to_string(),
+                what: subject().to_string(),
             }),
-            Some(Ok(Outcome::Unsendable(why))) => Err(Error::data(errno::EINVAL, subject, why)),
+            Some(Ok(Outcome::Unsendable(why))) => Err(Error::data(errno::EINVAL, subject(), why)),
         }
     }
 
@@ -281,34 +286,37 @@ impl<H: Hooks> Session<H> {
     pub async fn ask(
         self: &Arc<Self>,
         caller: &Caller,
-        op: ReadOp,
+        op: &ReadOp,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
-        let subject = Subject::of_read(&op);
+        let subject = || Subject::of_read(op);
         let (reply, answer) = oneshot::channel();
-        let enqueue = |state: &mut State<H>| state.ask(caller.clone(), op, reply);
-        let _request = self.start_request(&subject, deadline, enqueue).await?;
-        let pending = Pending {
-            subject,
-            answer,
-            deadline,
-        };
-        self.answer(pending).await
+        let enqueue = |state: &mut State<H>| state.ask(caller.clone(), op.clone(), reply);
+        let _request = self.start_request(subject, deadline, enqueue).await?;
+        self.result(self.within(deadline, answer).await, deadline, subject)
     }
 
     /// Waits for a permit, then calls `enqueue`, which queues a read request or query and returns its ID.
     pub async fn start_request(
         self: &Arc<Self>,
-        subject: &Subject,
+        subject: impl Fn() -> Subject,
         deadline: Deadline,
         enqueue: impl FnOnce(&mut State<H>) -> Result<u64, FrameError>,
     ) -> Result<Request<H>, Error> {
         self.check_refused()?;
-        let permit = Arc::clone(&self.reads).acquire_owned();
-        let permit = self.within(deadline, permit).await;
-        let permit = permit.ok_or_else(|| self.timed_out(subject, deadline))?;
-        let _permit = permit.map_err(|_| self.closed(subject))?;
-        let req = enqueue(&mut self.state()).map_err(|e| Error::data(errno::EINVAL, subject, e))?;
+        // A free permit needs no timer.
+        let free = Arc::clone(&self.reads).try_acquire_owned().ok();
+        let _permit = match free.filter(|_| deadline.left(&self.io).is_some()) {
+            Some(permit) => permit,
+            None => {
+                let permit = Arc::clone(&self.reads).acquire_owned();
+                let permit = Box::pin(self.within(deadline, permit)).await;
+                let permit = permit.ok_or_else(|| self.timed_out(subject(), deadline))?;
+                permit.map_err(|_| self.closed(subject()))?
+            }
+        };
+        let req =
+            enqueue(&mut self.state()).map_err(|e| Error::data(errno::EINVAL, subject(), e))?;
         self.send_queued();
         Ok(Request {
             session: Arc::clone(self),

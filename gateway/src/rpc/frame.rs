@@ -5,7 +5,7 @@ use crate::proto::rpc::{RequestHeader, ResponseHeader, VERSION, call, detail, st
 use bytes::Bytes;
 use prost::Message;
 use std::io;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 /// A reason to close the connection.
 #[derive(Debug, thiserror::Error)]
@@ -64,9 +64,14 @@ fn failure(status: i32, detail: i32, error: &Exception) -> ResponseHeader {
 
 /// A frame of a header and messages that are already delimited.
 pub fn encode(header: &impl Message, rest: &[u8]) -> Vec<u8> {
-    let header = header.encode_length_delimited_to_vec();
-    let length = (header.len() + rest.len()) as u32;
-    [&length.to_be_bytes(), header.as_slice(), rest].concat()
+    let header_length = header.encoded_len();
+    let length = prost::length_delimiter_len(header_length) + header_length + rest.len();
+    let mut frame = Vec::with_capacity(size_of::<u32>() + length);
+    frame.extend((length as u32).to_be_bytes());
+    prost::encoding::encode_varint(header_length as u64, &mut frame);
+    header.encode_raw(&mut frame);
+    frame.extend(rest);
+    frame
 }
 
 /// The response to a call. A result is a delimited message.
@@ -111,6 +116,14 @@ pub async fn read(
     let mut frame = vec![0; length];
     input.read_exact(&mut frame).await?;
     Ok(Some(frame.into()))
+}
+
+/// The next frame, if all of it is in the buffer.
+pub fn take_buffered(input: &mut BufReader<impl AsyncRead + Unpin>) -> Option<Bytes> {
+    let (length, rest) = input.buffer().split_first_chunk()?;
+    let frame = Bytes::copy_from_slice(rest.get(..u32::from_be_bytes(*length) as usize)?);
+    input.consume(size_of::<u32>() + frame.len());
+    Some(frame)
 }
 
 /// Takes the next message from a frame.

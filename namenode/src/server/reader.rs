@@ -18,7 +18,7 @@ use crate::codec::input::{self, Numbers};
 use crate::codec::{errno, hello};
 use boomfs_io::trust::Principal;
 use boomfs_io::{Io, PeerAuth, ReadHalf, watch};
-use boomfs_wire::frame::{UnknownRequest, read_prefix, read_request_after};
+use boomfs_wire::frame::{UnknownRequest, parse_request, read_prefix, read_request_after};
 use boomfs_wire::{
     Answer, Caller, FrameError, FromNameNode, Identity, Ino, NodeId, OTHER_CLUSTER, Peer, ReadOp,
     ReplicaInfo, SessionId, ToNameNode, role,
@@ -91,6 +91,18 @@ async fn read_next(
         Ok(read) => read,
         Err(_) => Err(Disconnect::Silent(MESSAGE_DEADLINE)),
     }
+}
+
+/// The next message, if all of it is in the buffer. It then needs no timer, and no memory of its own.
+fn take_buffered(
+    half: &mut BufReader<ReadHalf>,
+) -> Option<Result<Result<ToNameNode, UnknownRequest>, FrameError>> {
+    let (message, length) = match parse_request(half.buffer()) {
+        Ok(parsed) => parsed?,
+        Err(e) => return Some(Err(e)),
+    };
+    half.consume(length);
+    Some(Ok(message))
 }
 
 /// Gives a burst to the engine; waits while the queue is full.
@@ -377,6 +389,20 @@ impl Reader {
         ended: &mut watch::Receiver<Handshake>,
     ) -> Result<Option<Result<ToNameNode, UnknownRequest>>, Disconnect> {
         drop(self.room.take());
+        if self.conn.has_capacity()
+            && ended.get() != Handshake::Ended
+            && let Some(message) = take_buffered(&mut self.half)
+        {
+            return Ok(Some(message?));
+        }
+        Box::pin(self.await_frame(deadline, ended)).await
+    }
+
+    async fn await_frame(
+        &mut self,
+        deadline: Duration,
+        ended: &mut watch::Receiver<Handshake>,
+    ) -> Result<Option<Result<ToNameNode, UnknownRequest>>, Disconnect> {
         let io = &self.context.io;
         let read = io.timeout(deadline, read_next(io, &mut self.half, &self.lane));
         let mut read = pin!(async {

@@ -1,6 +1,8 @@
 //! Messages from a later release. Its wire types may have more variants, and the connection must survive them.
 
-use super::{FrameError, Message, Prefix, read_message, read_rest};
+use super::{
+    FrameError, Message, PREFIX, PROTOCOL_VERSION, Prefix, decode_header, read_message, read_rest,
+};
 use crate::messages::ToNameNode;
 use bytes::{Buf, Bytes};
 use serde::de::DeserializeOwned;
@@ -23,6 +25,8 @@ pub enum UnknownRequest {
     /// Any other message.
     Other,
 }
+
+type Request = Result<ToNameNode, UnknownRequest>;
 
 impl UnknownRequest {
     /// Reads the variant index of [`ToNameNode`] and the numbers that follow it.
@@ -75,9 +79,32 @@ pub async fn read_request_after<R: AsyncRead + Unpin>(
 ) -> Result<Result<ToNameNode, UnknownRequest>, FrameError> {
     prefix.expect_kind(ToNameNode::KIND)?;
     let frame = read_rest(reader, prefix).await?;
-    match frame.decode() {
+    decode_request(&frame.header)
+}
+
+/// Like [`read_request_after`], for the frame at the start of `bytes`. Also returns its length. `None` if it is
+/// incomplete.
+///
+/// # Errors
+/// As [`read_request_after`].
+pub fn parse_request(bytes: &[u8]) -> Result<Option<(Request, usize)>, FrameError> {
+    let Some((prefix, rest)) = bytes.split_first_chunk() else {
+        return Ok(None);
+    };
+    let prefix = Prefix::parse(prefix, PROTOCOL_VERSION)?;
+    prefix.expect_kind(ToNameNode::KIND)?;
+    let frame = rest.get(..prefix.rest());
+    let Some(header) = frame.and_then(|frame| frame.get(..prefix.header_len)) else {
+        return Ok(None);
+    };
+    prefix.check(header)?;
+    Ok(Some((decode_request(header)?, PREFIX + prefix.rest())))
+}
+
+fn decode_request(header: &[u8]) -> Result<Request, FrameError> {
+    match decode_header(ToNameNode::KIND, header) {
         Err(e) if e.is_unknown_variant() => Ok(Err(
-            UnknownRequest::parse(&frame.header).unwrap_or(UnknownRequest::Other)
+            UnknownRequest::parse(header).unwrap_or(UnknownRequest::Other)
         )),
         decoded => decoded.map(Ok),
     }
@@ -86,7 +113,7 @@ pub async fn read_request_after<R: AsyncRead + Unpin>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::{PREFIX, PROTOCOL_VERSION, encode_message, encode_record};
+    use crate::frame::{encode_message, encode_record};
     use crate::messages::{FromNameNode, QueryRequest};
 
     #[tokio::test]
@@ -103,6 +130,24 @@ mod tests {
         assert_eq!(first.unwrap().unwrap().0, FromNameNode::Renewed);
         let second = read_known_message::<FromNameNode, _>(reader).await;
         assert!(matches!(second, Err(FrameError::Decode { .. })));
+    }
+
+    #[test]
+    fn a_buffered_request_is_parsed_once_it_is_complete() {
+        let known = encode_message(&ToNameNode::WatchNameNodes, 3).unwrap();
+        let known = [known, vec![7; 3]].concat();
+        let unknown = encode_record(ToNameNode::KIND, PROTOCOL_VERSION, &9_999u32).unwrap();
+        let mut stream = [known.as_slice(), &unknown].concat();
+        for length in 0..known.len() {
+            assert_eq!(parse_request(&stream[..length]).unwrap(), None);
+        }
+        let first = parse_request(&stream).unwrap();
+        assert_eq!(first, Some((Ok(ToNameNode::WatchNameNodes), known.len())));
+        let second = parse_request(&stream[known.len()..]).unwrap();
+        assert_eq!(second, Some((Err(UnknownRequest::Other), unknown.len())));
+        stream[PREFIX] ^= 1;
+        let corrupt = parse_request(&stream);
+        assert!(matches!(corrupt, Err(FrameError::Checksum { .. })));
     }
 
     #[test]

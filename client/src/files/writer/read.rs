@@ -39,7 +39,7 @@ impl Writer {
         let answer = self
             .meta
             .session
-            .ask(&Caller::CHECKED, op, self.deadline())
+            .ask(&Caller::CHECKED, &op, self.deadline())
             .await?;
         let locations = Locations::of(self.ino, answer)?;
         self.update_tokens(&locations);
