@@ -106,7 +106,7 @@ messages! {
         13 file_id: u64 [uint64, required],
         14 children: i32 [int32, required],
         16 storage_policy: Option<u32> [uint32, optional],
-        18 flags: u32 [uint32, required],
+        18 flags: u32 [uint32],
     }
     StatusReply {
         1 status: Option<FileStatus> [message, optional],
