@@ -8,7 +8,7 @@ use crate::peers::Peers;
 use crate::topology::Topology;
 use crate::writers::Writers;
 use boomfs_client::{Answer, Caller, Client, ReadOp, errno};
-use boomfs_io::{Io, watch};
+use boomfs_io::{Io, TaskThread, watch};
 use boomfs_wire::GatewayInfo;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -27,6 +27,8 @@ pub struct Context {
     pub client: Client,
     /// Serves all reads. It has no writers, so it never shows the uncommitted data of a fenced one.
     pub reader: Client,
+    /// Runs the RPC connections and both clients' connections to the NameNodes. Data transfers use the other threads.
+    pub calls: TaskThread,
     pub accounts: Accounts,
     pub writers: Writers,
     pub topology: Mutex<Arc<Topology>>,

@@ -9,12 +9,14 @@ use crate::topology::Topology;
 use crate::writers::Writers;
 use crate::{data, proto, rpc, webhdfs};
 use boomfs_client::{Answer, Caller, Client, Op, ReadOp, SessionId, errno};
-use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots, address, watch};
+use boomfs_io::{
+    Boxed, ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots, address, watch,
+};
 use boomfs_wire::GatewayInfo;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::BufReader;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -78,6 +80,15 @@ impl Gateway {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(io: Io, config: Config) -> Result<Gateway, StartError> {
+        Gateway::start_boxed(io, config).await
+    }
+
+    /// Keeps the servers' code in this crate. The caller's crate would compile it again, and may optimize less.
+    fn start_boxed(io: Io, config: Config) -> Boxed<'static, Result<Gateway, StartError>> {
+        Box::pin(Gateway::begin(io, config))
+    }
+
+    async fn begin(io: Io, config: Config) -> Result<Gateway, StartError> {
         let listener = io.listen(&config.listen).await?;
         let own = GatewayInfo {
             addr: address::advertised(
@@ -88,8 +99,13 @@ impl Gateway {
             host: config.host,
             simple: config.auth == Auth::Simple,
         };
-        let client = Client::connect(io.clone(), config.client.clone()).await?;
-        let reader = Client::observer(io.clone(), config.client).await?;
+        let calls = io.task_thread("hdfs-calls")?;
+        let (own_io, cluster) = (io.clone(), config.client);
+        let connect = Box::pin(async move {
+            let client = Client::connect(own_io.clone(), cluster.clone()).await?;
+            Ok::<_, StartError>((client, Client::observer(own_io, cluster).await?))
+        });
+        let (client, reader) = calls.run(connect).await??;
         let context = Arc::new(Context {
             accounts: Accounts::new(io.clone(), reader.clone(), config.local_accounts),
             writers: Writers::default(),
@@ -104,6 +120,7 @@ impl Gateway {
             own,
             client,
             reader,
+            calls,
         });
         let mut registered = SessionId(0);
         // A cluster that was just upgraded activates its rule level within seconds.
@@ -255,7 +272,7 @@ async fn accept(context: Arc<Context>, listener: Listener) {
         context.metrics.connections.fetch_add(1, Ordering::Relaxed);
         let (context, slot) = (Arc::clone(&context), strangers.take(&peer));
         connections.spawn(boomfs_io::boxed(async move {
-            if let Err(error) = serve(&context, stream, &peer, slot).await {
+            if let Err(error) = serve(&context, stream, peer.clone(), slot).await {
                 tracing::debug!(peer, "HDFS connection ended: {error}");
             }
         }));
@@ -269,21 +286,33 @@ async fn accept(context: Arc<Context>, listener: Listener) {
 /// Serves a connection with the protocol that its first byte selects.
 async fn serve(
     context: &Arc<Context>,
-    stream: Stream,
-    peer: &str,
+    mut stream: Stream,
+    peer: String,
     mut slot: ConnectionSlot,
 ) -> std::io::Result<()> {
-    let (input, output) = stream.into_split();
-    let mut input = BufReader::with_capacity(16 << 10, input);
-    let first = context.io.timeout(HANDSHAKE_TIMEOUT, input.fill_buf());
+    let split = |stream: Stream| {
+        let (input, output) = stream.into_split();
+        (BufReader::with_capacity(16 << 10, input), output)
+    };
+    let first = context.io.timeout(HANDSHAKE_TIMEOUT, stream.peek());
     let [high, _] = proto::data::VERSION.to_be_bytes();
-    match slot.during(first).await???.first() {
+    match slot.during(first).await??? {
         None => Ok(()),
-        Some(byte) if *byte == high => data::serve(context, input, output, slot).await,
-        Some(_) => tokio::select! {
-            biased;
-            served = rpc::serve(context, input, output, peer, slot) => served,
-            () = context.stopping() => Ok(()),
-        },
+        Some(byte) if byte == high => {
+            let (input, output) = split(stream);
+            data::serve(context, input, output, slot).await
+        }
+        Some(_) => {
+            let shared = Arc::clone(context);
+            let calls = Box::pin(async move {
+                let (input, output) = split(stream.move_here()?);
+                rpc::serve(&shared, input, output, &peer, slot).await
+            });
+            tokio::select! {
+                biased;
+                served = context.calls.run(calls) => served?,
+                () = context.stopping() => Ok(()),
+            }
+        }
     }
 }

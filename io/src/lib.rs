@@ -23,6 +23,7 @@ mod shortage;
 #[doc(hidden)]
 pub mod sim;
 mod task;
+mod task_thread;
 #[doc(hidden)]
 pub mod text;
 pub mod trust;
@@ -43,6 +44,7 @@ pub use {
     shares::{Share, Shares},
     shortage::{is_full, is_shortage, shortage_errno},
     task::{boxed, spawn},
+    task_thread::TaskThread,
     unauthenticated::{ConnectionSlot as Place, UnauthenticatedSlots as Strangers},
     unauthenticated::{ConnectionSlot, UnauthenticatedSlots},
 };

@@ -131,6 +131,32 @@ impl Stream {
         &self.met
     }
 
+    /// The next byte, which remains to be read; `None` at the end of the stream.
+    ///
+    /// # Errors
+    /// The connection broke, or uses TLS.
+    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
+        match &mut self.inner {
+            StreamInner::Real(s) => {
+                let mut byte = [0];
+                Ok((s.peek(&mut byte).await? > 0).then_some(byte[0]))
+            }
+            StreamInner::Tls(_) => Err(io::ErrorKind::Unsupported.into()),
+            StreamInner::Sim(s) => s.read_half().peek().await,
+        }
+    }
+
+    /// Has the current runtime wait for a plaintext socket, instead of the one that accepted it.
+    ///
+    /// # Errors
+    /// The kernel lacks memory.
+    pub fn move_here(mut self) -> io::Result<Stream> {
+        if let StreamInner::Real(s) = self.inner {
+            self.inner = StreamInner::Real(TcpStream::from_std(s.into_std()?)?);
+        }
+        Ok(self)
+    }
+
     /// Splits the stream for use by two tasks. The peer sees EOF when the write half is shut down or dropped.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {

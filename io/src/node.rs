@@ -4,6 +4,7 @@ use crate::file::{DirItem, File, LockGuard, Open, Space};
 use crate::net::{Listener, Stream};
 use crate::shortage::{self, RETRY_PAUSE, is_full, is_shortage};
 use crate::task::boxed;
+use crate::task_thread::TaskThread;
 use crate::trust::{self, Keys};
 use crate::{handshake, real, sim};
 use std::io;
@@ -131,6 +132,17 @@ impl Io {
                 let done = tokio::time::timeout(node.true_span(d), f).await;
                 node.while_alive(done.map_err(elapsed)).await
             }
+        }
+    }
+
+    /// Starts a thread for tasks.
+    ///
+    /// # Errors
+    /// The process lacks threads or descriptors.
+    pub fn task_thread(&self, name: &str) -> io::Result<TaskThread> {
+        match &self.inner {
+            Inner::Real(_) => TaskThread::real(name),
+            Inner::Sim(_) => Ok(TaskThread::sim()),
         }
     }
 

@@ -243,6 +243,7 @@ impl SimStream {
         let read = SimRead {
             link: link.clone(),
             timer: None,
+            peeked: None,
         };
         SimStream {
             read,
@@ -338,6 +339,7 @@ fn reset() -> io::Error {
 pub(crate) struct SimRead {
     link: Link,
     timer: Option<Pin<Box<Sleep>>>,
+    peeked: Option<u8>,
 }
 
 enum Found {
@@ -347,6 +349,13 @@ enum Found {
 }
 
 impl SimRead {
+    pub(crate) async fn peek(&mut self) -> io::Result<Option<u8>> {
+        let mut byte = [0];
+        let length = tokio::io::AsyncReadExt::read(self, &mut byte).await?;
+        self.peeked = (length > 0).then_some(byte[0]);
+        Ok(self.peeked)
+    }
+
     fn look(
         &self,
         state: &mut State,
@@ -404,6 +413,10 @@ impl AsyncRead for SimRead {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if buf.remaining() == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        if let Some(byte) = this.peeked.take() {
+            buf.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
         }
         loop {

@@ -60,6 +60,39 @@ fn write_runs_applies_ranges_in_order() {
 }
 
 #[test]
+fn a_gathered_write_may_have_more_parts_than_a_system_call() {
+    both(async |io, dir| {
+        let file = io.open(&dir.join("f"), Open::create_new()).await.unwrap();
+        let parts = Vec::from_iter((0..3000_usize).map(|n| vec![n as u8; n % 3]));
+        let run = parts.iter().cloned().map(Into::into).collect();
+        file.write_gathered(vec![(5, run)]).await.unwrap();
+        assert_eq!(file.read_at(5, 9000).await.unwrap(), parts.concat());
+    });
+}
+
+#[test]
+fn a_peeked_connection_continues_on_a_task_thread() {
+    both(async |io, _| {
+        let listener = io.listen("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr();
+        let mut client = io.connect(&addr, "server", SOON).await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        client.write_all(b"ab").await.unwrap();
+        client.shutdown().await.unwrap();
+        for _ in 0..2 {
+            assert_eq!(stream.peek().await.unwrap(), Some(b'a'));
+        }
+        let read = Box::pin(async move {
+            let (mut stream, mut text) = (stream.move_here().unwrap(), String::new());
+            stream.read_to_string(&mut text).await.unwrap();
+            (text, stream.peek().await.unwrap())
+        });
+        let thread = io.task_thread("test").unwrap();
+        assert_eq!(thread.run(read).await.unwrap(), ("ab".to_owned(), None));
+    });
+}
+
+#[test]
 fn an_empty_write_changes_nothing() {
     both(async |io, dir| {
         let file = io.open(&dir.join("f"), Open::create_new()).await.unwrap();
