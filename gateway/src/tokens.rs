@@ -68,8 +68,8 @@ fn take_text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     input.split_off(..length)
 }
 
-/// The identifier of a token that an administrator has issued. Clients parse it, so it has Hadoop's layout. The credential's ID
-/// does not fit the 32-bit sequence number, and takes the place of the renewer.
+/// The identifier of a token that an administrator has issued. Clients parse it, so it has Hadoop's layout. The
+/// credential's ID does not fit the 32-bit sequence number, and takes the place of the renewer.
 pub fn identifier(credential: &Credential) -> Vec<u8> {
     let mut out = vec![0];
     put_text(&mut out, credential.account.name.as_bytes());

@@ -67,7 +67,8 @@ pub(super) fn is_incomplete(attr: &Attr, with_locations: bool) -> bool {
     attr.extended || attr.kind == Kind::Symlink || with_locations && attr.kind != Kind::Dir
 }
 
-/// Adds the ACL flag, the storage policy, a link's target and block locations without tokens. The file may have been deleted meanwhile.
+/// Adds the ACL flag, the storage policy, a link's target and block locations without tokens. The file may have been
+/// deleted meanwhile.
 pub(super) async fn complete(
     call: &Call<'_>,
     status: &mut FileStatus,
