@@ -5,12 +5,14 @@
 
 pub mod budget;
 mod bundles;
+pub mod chunks;
 pub mod connection;
 pub mod fetch;
 pub mod layer;
 pub mod layout;
 pub mod pipeline;
 pub mod pool;
+pub mod replica;
 mod seek;
 pub mod sync;
 pub mod tails;

@@ -59,8 +59,8 @@ pub use bytes::Bytes;
 // For the other crates of boomfs.
 #[doc(hidden)]
 pub use self::{
-    files::block_reader::BlockReader, files::closing::BackgroundClose, files::handle::HasMoreParts,
-    files::locks::manager::IsMapped, files::writer::copy::CopySource,
+    blocks::chunks::Chunks, files::block_reader::BlockReader, files::closing::BackgroundClose,
+    files::handle::HasMoreParts, files::locks::manager::IsMapped, files::writer::copy::CopySource,
     partitions::union::UnionStream, session::admission::Admission,
     session::admission::request_certificate, session::backup::BackupStream, traffic::Traffic,
 };

@@ -191,6 +191,8 @@ pub const RECLAIM_ANSWER_TTL: Duration = Duration::from_millis(250);
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a failed DataNode is tried last for reads.
 pub const DEMOTION: Duration = Duration::from_secs(10);
+/// How long reads do without a feature that has failed with a DataNode.
+pub const FEATURE_RETRY: Duration = Duration::from_secs(10);
 /// How long a DataNode that timed out is excluded from writes. Equals [`CALL_DEADLINE`], so no call waits for it twice.
 pub const EXCLUSION: Duration = Duration::from_secs(30);
 

@@ -140,6 +140,12 @@ impl Authorizer {
                 grant,
                 ..
             }
+            | ToDataNode::ReadChunks {
+                block,
+                generation,
+                grant,
+                ..
+            }
             | ToDataNode::Seek {
                 block,
                 generation,
@@ -193,6 +199,7 @@ impl Authorizer {
         let has_grant = match message {
             ToDataNode::Read { grant, .. }
             | ToDataNode::CountHoles { grant, .. }
+            | ToDataNode::ReadChunks { grant, .. }
             | ToDataNode::Seek { grant, .. }
             | ToDataNode::Copy { grant, .. }
             | ToDataNode::Suspect { grant, .. }

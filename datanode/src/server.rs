@@ -8,7 +8,7 @@ use crate::block_tokens::RequestContext;
 use crate::context::Context;
 use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
-use crate::store::detached;
+use crate::store::{Chunks, detached};
 use boomfs_io::{
     ConnectionSlot, Listener, PeerAuth, ReadHalf, Shares, Stream, UnauthenticatedSlots, WriteHalf,
     watch,
@@ -254,7 +254,38 @@ impl Connection {
                 offset,
                 length,
                 ..
-            } => self.read(cluster, block, generation, offset, length).await,
+            } => {
+                let read = self.read(cluster, block, generation, offset, length, false);
+                read.await.map(|chunks| {
+                    let answer = FromDataNode::Data {
+                        start: chunks.start,
+                        checksums: chunks.crcs,
+                        length: chunks.length,
+                    };
+                    (answer, chunks.data.into())
+                })
+            }
+            ToDataNode::ReadChunks {
+                cluster,
+                block,
+                generation,
+                offset,
+                length,
+                short_circuit,
+                ..
+            } => {
+                let read = self.read(cluster, block, generation, offset, length, short_circuit);
+                read.await.map(|chunks| {
+                    let answer = FromDataNode::Chunks {
+                        start: chunks.start,
+                        checksums: chunks.crcs,
+                        length: chunks.length,
+                        overwritten_ns_ago: chunks.overwritten_ns_ago,
+                        file: chunks.file,
+                    };
+                    (answer, chunks.data.into())
+                })
+            }
             ToDataNode::Suspect { block, .. } => {
                 self.context.suspect(block);
                 return None;
@@ -350,7 +381,8 @@ impl Connection {
         generation: Generation,
         offset: u64,
         length: u64,
-    ) -> Res<(FromDataNode, Bytes)> {
+        short_circuit: bool,
+    ) -> Res<Chunks> {
         self.context.check_cluster(cluster).await?;
         if length > MAX_READ {
             return Err(fail(
@@ -361,15 +393,17 @@ impl Connection {
             ));
         }
         let replica = self.context.store.get(block)?;
-        let work = async move { replica.read(generation, offset, length).await };
-        let chunks = self.ask_disk(block, work).await?;
-        self.context.reads.count(block, chunks.data.len() as u64);
-        let answer = FromDataNode::Data {
-            start: chunks.start,
-            checksums: chunks.crcs,
-            length: chunks.length,
+        let work = async move {
+            replica
+                .chunks(generation, offset, length, short_circuit)
+                .await
         };
-        Ok((answer, chunks.data.into()))
+        let chunks = self.ask_disk(block, work).await?;
+        let in_file = chunks.file.as_ref().map_or(0, |file| file.length);
+        self.context
+            .reads
+            .count(block, chunks.data.len() as u64 + in_file);
+        Ok(chunks)
     }
 
     async fn count_holes(

@@ -28,7 +28,7 @@ pub(crate) use identity::Identity;
 pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::BlockWithData;
 use replica::Place;
-pub(crate) use replica::{Replica, packet_matches};
+pub(crate) use replica::{Chunks, Replica, packet_matches};
 pub(crate) use segments::MAX_PACKED;
 pub(crate) use shared::Shared;
 

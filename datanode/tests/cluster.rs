@@ -9,6 +9,8 @@
 
 #[path = "cluster/batches.rs"]
 mod batches;
+#[path = "cluster/chunks.rs"]
+mod chunks;
 #[path = "cluster/generations.rs"]
 mod generations;
 #[path = "cluster/peers.rs"]

@@ -19,7 +19,7 @@ pub async fn of_block(
     let mut pieces = Pieces::open(context, version, range).await?;
     let (mut md5, mut crc) = (Md5::new(), 0);
     while !pieces.is_done() {
-        let data = pieces.next().await?;
+        let data = pieces.next().await?.data;
         if is_composite {
             crc = crc32c::crc32c_append(crc, &data);
         } else {

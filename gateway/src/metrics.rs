@@ -13,6 +13,8 @@ pub struct Metrics {
     pub refused_logins: AtomicU64,
     /// File data sent to clients, in bytes.
     pub read_bytes: AtomicU64,
+    /// The part of it that the gateway has read from replica files itself.
+    pub short_circuit_bytes: AtomicU64,
     /// File data received from clients, in bytes.
     pub written_bytes: AtomicU64,
     /// Pipelines that clients have recovered through this gateway.

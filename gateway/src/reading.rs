@@ -3,13 +3,15 @@
 //! Between reading a piece and sending it, the gateway asks the NameNode whether the file was rewritten since the client
 //! opened it, and fails the transfer if so. If the block has only left the file, by a truncation or deletion, the client
 //! gets the rest of it, because the same request keeps its replicas (`blocks/pins.olg`).
+//!
+//! The NameNode misses an overwrite that is not committed yet, or that also lengthens the file. The DataNode therefore
+//! says when the piece was last overwritten, and the gateway compares that with the time of the client's version.
 
 use crate::context::Context;
 use crate::exception::{Exception, Result, class, unexpected};
 use crate::peers::Reach;
-use boomfs_client::{Answer, Attr, BlockReader, Caller, Ino, ReadOp, errno};
+use boomfs_client::{Answer, Attr, BlockReader, Caller, Chunks, Ino, Op, ReadOp, errno};
 use boomfs_wire::BlockId;
-use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +26,8 @@ const PIECE: u64 = 1 << 20;
 const AHEAD: usize = 4;
 /// How often the pin of a block is renewed while its client is slow.
 const RENEWAL: Duration = Duration::from_secs(5);
+/// The clocks of two machines drift apart by at most one part in so many.
+const CLOCK_DRIFT: i64 = 1000;
 
 /// The version of a file that a client has opened.
 #[derive(Clone, Copy)]
@@ -64,7 +68,7 @@ impl Version {
 
 /// A piece whose version has not been checked yet.
 struct Piece {
-    data: Result<Bytes>,
+    data: Result<Chunks>,
     /// How many were read before it.
     number: u64,
 }
@@ -87,7 +91,7 @@ impl Source {
             .read(range.clone())
             .await
             .map_err(Exception::from);
-        let is_whole = |data: &Bytes| data.len() as u64 == range.end - range.start;
+        let is_whole = |chunks: &Chunks| chunks.data.len() as u64 == range.end - range.start;
         Piece {
             data: data.and_then(|data| {
                 if is_whole(&data) {
@@ -108,8 +112,9 @@ impl Source {
         Exception::new(class::IO, why)
     }
 
-    /// Fails if data that has been read may be of a later version.
-    async fn pin(&self) -> Result<()> {
+    /// Fails if the NameNode knows that data that has been read may be of a later version. Otherwise returns the time,
+    /// in monotonic ns, after which an overwrite cannot belong to the client's version; `None` if there can be none.
+    async fn pin(&self) -> Result<Option<i64>> {
         let (context, opened) = (&self.context, self.version);
         let op = ReadOp::PinBlocks {
             ino: opened.ino,
@@ -120,18 +125,20 @@ impl Source {
         let answer = tokio::select! {
             biased;
             // No file can be rewritten without a leader.
-            _ = reach.wait_for(|reach| *reach == Reach::Leaderless) => return Ok(()),
+            _ = reach.wait_for(|reach| *reach == Reach::Leaderless) => return Ok(None),
             answer = context.reader.read(&caller, op) => answer,
         };
-        let (attr, rewrites, has_block) = match answer {
+        let (attr, rewrites, has_block, is_leased, now_ns) = match answer {
             Ok(Answer::Version {
                 attr,
                 rewrites,
                 has_block,
-            }) => (attr, rewrites, has_block),
+                is_leased,
+                now_ns,
+            }) => (attr, rewrites, has_block, is_leased, now_ns),
             Ok(_) => return Err(unexpected()),
             Err(error) if matches!(error.errno(), errno::ENOENT | errno::EOPNOTSUPP) => {
-                return Ok(());
+                return Ok(None);
             }
             Err(error) => return Err(error.into()),
         };
@@ -139,10 +146,23 @@ impl Source {
             self.is_detached.store(true, Ordering::Relaxed);
         }
         let is_same = rewrites == opened.rewrites || attr.contents == opened.contents;
-        match is_same || self.is_detached.load(Ordering::Relaxed) {
-            true => Ok(()),
-            false => Err(self.changed()),
+        if !is_same && !self.is_detached.load(Ordering::Relaxed) {
+            return Err(self.changed());
         }
+        let may_have_changed = is_leased || attr.contents != opened.contents;
+        let age_ns = now_ns.saturating_sub_unsigned(opened.contents).max(0);
+        let opened_ns = context.io.mono_ns().cast_signed() - age_ns;
+        Ok((may_have_changed && now_ns > 0).then_some(opened_ns + age_ns / CLOCK_DRIFT))
+    }
+
+    /// Has the NameNode count an overwrite, or Java would fetch the locations again and continue in the new data.
+    async fn report_overwrite(&self) -> Exception {
+        let Version { ino, rewrites, .. } = self.version;
+        let op = Op::CountRewrite { ino, rewrites };
+        if let Err(error) = self.context.client.command(&Caller::CHECKED, op).await {
+            tracing::debug!(%ino, "cannot report an overwrite: {error}");
+        }
+        self.changed()
     }
 }
 
@@ -166,6 +186,8 @@ pub struct Pieces {
     delivered: usize,
     /// The pieces that had been read when the last check began.
     checked: u64,
+    /// The result of that check.
+    valid_until_ns: Option<i64>,
 }
 
 impl Pieces {
@@ -196,6 +218,7 @@ impl Pieces {
             ahead: VecDeque::new(),
             delivered: 0,
             checked: 0,
+            valid_until_ns: None,
         })
     }
 
@@ -205,6 +228,7 @@ impl Pieces {
 
     /// Ends the renewal of the pin. The file's locations stay cached for as long as the result lives.
     pub fn finish(self) -> Arc<BlockReader> {
+        self.source.reader.close_file();
         Arc::clone(&self.source.reader)
     }
 
@@ -215,7 +239,7 @@ impl Pieces {
     }
 
     /// The next piece. Readahead grows with the pieces delivered, because a client that seeks abandons its transfer.
-    pub async fn next(&mut self) -> Result<Bytes> {
+    pub async fn next(&mut self) -> Result<Chunks> {
         let source = Arc::clone(&self.source);
         let first = self.ahead.pop_front().ok_or_else(|| self.take_range());
         while self.ahead.len() < self.delivered.min(AHEAD)
@@ -233,14 +257,20 @@ impl Pieces {
         };
         if piece.number >= self.checked {
             self.checked = source.pieces_read.load(Ordering::Relaxed);
-            source.pin().await?;
+            self.valid_until_ns = source.pin().await?;
         }
-        let data = piece.data?;
-        source
-            .context
-            .metrics
-            .read_bytes
-            .fetch_add(data.len() as u64, Ordering::Relaxed);
-        Ok(data)
+        let chunks = piece.data?;
+        let times = chunks.overwritten_ns.zip(self.valid_until_ns);
+        if times.is_some_and(|(overwritten_ns, until_ns)| overwritten_ns > until_ns) {
+            return Err(Box::pin(source.report_overwrite()).await);
+        }
+        let (metrics, bytes) = (&source.context.metrics, chunks.data.len() as u64);
+        metrics.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if chunks.is_short_circuit {
+            metrics
+                .short_circuit_bytes
+                .fetch_add(bytes, Ordering::Relaxed);
+        }
+        Ok(chunks)
     }
 }

@@ -180,6 +180,41 @@ public class Deployment {
     }
   }
 
+  /** The same while a mount writes from `offset` to a byte beyond the end, with and without closing the file. */
+  static void overwrites() throws Exception {
+    Path path = new Path("/overwritten");
+    int size = 48 * MIB + 100;
+    for (int offset : new int[] {0, size}) {
+      for (boolean closes : new boolean[] {false, true}) {
+        fill(fs.create(path, true, 4096, (short) 3, 24 * MIB), size, 'o');
+        var mount = new java.io.RandomAccessFile("mnt/overwritten", "rw");
+        try (var in = fs.open(path)) {
+          int[] read = {in.read() == 'o' ? 1 : 0};
+          mount.seek(offset);
+          mount.write("n".repeat(size + 1 - offset).getBytes());
+          if (closes) {
+            mount.close();
+          }
+          Checks.Action finish = () -> {
+            byte[] buffer = new byte[MIB];
+            for (int count; read[0] < size && (count = in.read(buffer, 0, Math.min(MIB, size - read[0]))) > 0; ) {
+              Checks.equal(-1, new String(buffer, 0, count).indexOf('n'));
+              read[0] += count;
+            }
+          };
+          if (offset == size) {
+            finish.run();
+            Checks.equal(size, read[0]);
+          } else {
+            Checks.fails("has changed", finish);
+          }
+        }
+        mount.close();
+        Checks.equal(true, Checks.cat(fs, "/overwritten").equals("o".repeat(offset) + "n".repeat(size + 1 - offset)));
+      }
+    }
+  }
+
   /** With token authentication. */
   static void tokens() throws Exception {
     var token = fs.getDelegationToken("root");

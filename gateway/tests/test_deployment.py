@@ -28,7 +28,7 @@ class Deployment(unittest.TestCase):
         ]:
             cluster.run(BINARY, "account", *command.split(), cluster.find)
         cases = ["links", "users", "handles", "quotas", "times", "safeMode", "readers"]
-        cluster.java(PROGRAM, *cases)
+        cluster.java(PROGRAM, *cases, "overwrites")
         for n in range(3):
             cluster.kill(f"dn{n}")
         query = [BINARY, "query", "? missing(_);", "--format=csv", cluster.find]

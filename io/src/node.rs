@@ -244,6 +244,17 @@ impl Io {
         }
     }
 
+    /// Opens a file for reading, at a path that another process has named.
+    ///
+    /// # Errors
+    /// As [`Io::open`], and if the last component is a symbolic link or a special file.
+    pub async fn open_regular(&self, path: &Path) -> io::Result<File> {
+        match &self.inner {
+            Inner::Real(_) => real::open_regular(path).await.map(File::real),
+            Inner::Sim(node) => node.open(path, Open::read()).await.map(File::sim),
+        }
+    }
+
     /// Creates a file of length `len` that starts with `first`.
     ///
     /// # Errors

@@ -191,6 +191,23 @@ pub(crate) async fn open(p: &Path, how: Open) -> io::Result<fs::File> {
     .await
 }
 
+pub(crate) async fn open_regular(p: &Path) -> io::Result<fs::File> {
+    use rustix::fs::{Mode, OFlags};
+    on_path(p, |p| {
+        // Opening a device or a FIFO could block or have effects.
+        let is_regular = |about: fs::Metadata| match about.is_file() {
+            true => Ok(()),
+            false => Err(io::Error::other("it is not a regular file")),
+        };
+        is_regular(fs::symlink_metadata(&p)?)?;
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let file = fs::File::from(rustix::fs::open(&p, flags, Mode::empty())?);
+        is_regular(file.metadata()?)?;
+        Ok(file)
+    })
+    .await
+}
+
 pub(crate) async fn make(p: &Path, first: Vec<u8>, len: u64) -> io::Result<fs::File> {
     on_path(p, move |p| {
         let mut how = options();

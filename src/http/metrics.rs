@@ -137,6 +137,7 @@ pub fn gateway(gateway: &Gateway) -> Source {
             ("connections", counter(&m.connections), "Connections accepted for hdfs:// clients."),
             ("refused_logins", counter(&m.refused_logins), "Connections, calls and transfers refused for their user or token."),
             ("read_bytes", counter(&m.read_bytes), "File data sent to clients."),
+            ("short_circuit_bytes", counter(&m.short_circuit_bytes), "The part of it that was read from replica files on this machine."),
             ("written_bytes", counter(&m.written_bytes), "File data received from clients."),
             ("pipeline_recoveries", counter(&m.recoveries), "Write pipelines that clients recovered through this gateway."),
         ]);

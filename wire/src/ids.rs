@@ -76,3 +76,11 @@ impl BlockId {
 fn partition_of(id: u64) -> u32 {
     (id >> 53) as u32
 }
+
+impl BlockId {
+    /// The name of a replica's file on a DataNode.
+    #[must_use]
+    pub fn file_name(self) -> String {
+        format!("{:016x}", self.0)
+    }
+}

@@ -22,8 +22,8 @@ pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
 pub use command::{MAX_EXPECTED_NAMES, Op};
 pub use datanode::{
-    FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock, PacketRange, Seek,
-    ToDataNode,
+    FileRange, FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock,
+    PacketRange, Seek, ToDataNode,
 };
 pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId, Proxy};
 pub use inode::{Acl, At, Attr, Entry, FileLock, Kind, Mode, Name, SetTime, Xattr};

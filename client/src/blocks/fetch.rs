@@ -3,15 +3,16 @@
 //! Every chunk is verified. If a replica fails, the next one is tried. If all fail, the block is located again, until
 //! the deadline.
 
-use crate::blocks::connection::NodeError;
+use crate::blocks::chunks::ChunkRead;
 use crate::blocks::layout::{Layout, Locations};
 use crate::blocks::pool::Pool;
+use crate::blocks::replica::read_replica;
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::retry::{Backoff, Deadline};
-use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, MAX_READ, NodeAddr, ToDataNode, errno};
+use boomfs_wire::{LocatedBlock, MAX_READ, NodeAddr, errno};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,6 +25,8 @@ pub struct Fetch<'a> {
     pub layout: &'a Layout,
     /// This client's writer of the file, if any.
     pub writer: Option<&'a dyn LocalBlocks>,
+    /// Takes the place of plain reads.
+    pub chunks: Option<&'a ChunkRead<'a>>,
     /// Orders equally close replicas; constant for a reader.
     pub seed: u64,
     pub deadline: Deadline,
@@ -222,7 +225,13 @@ impl Fetch<'_> {
             };
             let within = left.min(limits::READ_DEADLINE);
             let want = offset..offset + len;
-            match read_replica(self.pool, node, block, want, within).await {
+            let read = match self.chunks {
+                Some(chunks) => {
+                    Box::pin(chunks.replica(self.pool, node, block, want, within)).await
+                }
+                None => read_replica(self.pool, node, block, want, within).await,
+            };
+            match read {
                 Ok((bytes, _)) if bytes.len() as u64 == len => return Ok(bytes),
                 Ok((bytes, length)) => failed.reasons.push(format!(
                     "DataNode {} at {} returned {} of {len} bytes at offset {offset} of block {} (length {length})",
@@ -264,123 +273,4 @@ impl Fetch<'_> {
 
 fn is_loopback(addr: &str) -> bool {
     addr.starts_with("127.") || addr.starts_with("localhost:") || addr.starts_with("[::1]")
-}
-
-/// Reads and verifies a range of one replica. Returns the data, which is short if the replica is, and the replica's
-/// length.
-pub async fn read_replica(
-    pool: &Pool,
-    node: &NodeAddr,
-    at: &LocatedBlock,
-    want: Range<u64>,
-    within: std::time::Duration,
-) -> Result<(Bytes, u64), NodeError> {
-    let (block, offset, len) = (at.block, want.start, want.end - want.start);
-    let message = ToDataNode::Read {
-        cluster: pool.cluster,
-        block,
-        generation: at.generation,
-        offset,
-        length: len,
-        grant: at.grant.clone(),
-    };
-    let (mut conn, answer, body) = pool.call(&node.addr, &message, &[], within).await?;
-    let FromDataNode::Data {
-        start,
-        checksums,
-        length,
-    } = answer
-    else {
-        return Err(NodeError::unexpected(&answer));
-    };
-    match verified(start, &checksums, &body, offset, len) {
-        Ok(bytes) => {
-            pool.put_back(conn);
-            Ok((bytes, length))
-        }
-        Err(why) => {
-            tracing::warn!(node = %node.node, block = %block, "replica returned corrupt data: {why}");
-            // Asks the DataNode to verify the replica. No reply is read, so the connection is not reused.
-            let grant = at.grant.clone();
-            let suspect = ToDataNode::Suspect { block, grant };
-            let _ = conn.send(&suspect, &[], limits::READ_DEADLINE).await;
-            pool.demote(&node.addr);
-            Err(NodeError::Corrupt(why))
-        }
-    }
-}
-
-/// Verifies the checksums and returns the requested bytes.
-fn verified(
-    start: u64,
-    checksums: &[u32],
-    body: &Bytes,
-    offset: u64,
-    len: u64,
-) -> Result<Bytes, String> {
-    let chunk = CHUNK as u64;
-    if !start.is_multiple_of(chunk) || start > offset {
-        return Err(format!(
-            "the reply starts at offset {start}, but the request at {offset}"
-        ));
-    }
-    if body.chunks(CHUNK).len() != checksums.len() {
-        return Err(format!(
-            "{} bytes arrived with {} checksums",
-            body.len(),
-            checksums.len()
-        ));
-    }
-    for (at, (bytes, sum)) in body.chunks(CHUNK).zip(checksums).enumerate() {
-        if crc32c::crc32c(bytes) != *sum {
-            return Err(format!(
-                "the chunk at offset {} does not match its checksum",
-                start + at as u64 * chunk
-            ));
-        }
-    }
-    let here = |at: u64| {
-        usize::try_from(at - start)
-            .unwrap_or(usize::MAX)
-            .min(body.len())
-    };
-    Ok(body.slice(here(offset)..here(offset.saturating_add(len))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn verified_chunks_are_sliced_to_requested_range() {
-        let body = Bytes::from((0..5000_u32).map(|n| n as u8).collect::<Vec<_>>());
-        let sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
-        assert_eq!(
-            verified(8192, &sums, &body, 8200, 10),
-            Ok(body.slice(8..18))
-        );
-        assert_eq!(
-            verified(8192, &sums, &body, 13_000, 900),
-            Ok(body.slice(4808..5000))
-        );
-        assert_eq!(verified(8192, &sums, &body, 20_000, 5), Ok(Bytes::new()));
-    }
-
-    #[test]
-    fn checksum_error_identifies_corrupt_chunk() {
-        let body = Bytes::from(vec![3; 5000]);
-        let mut sums: Vec<u32> = body.chunks(CHUNK).map(crc32c::crc32c).collect();
-        assert_eq!(
-            verified(4096, &sums, &body, 0, 1),
-            Err("the reply starts at offset 4096, but the request at 0".to_owned())
-        );
-        sums[1] ^= 1;
-        let why = "the chunk at offset 4096 does not match its checksum".to_owned();
-        assert_eq!(verified(0, &sums, &body, 0, 1), Err(why));
-        sums.pop();
-        assert_eq!(
-            verified(0, &sums, &body, 0, 1),
-            Err("5000 bytes arrived with 1 checksums".to_owned())
-        );
-    }
 }

@@ -6,12 +6,20 @@ use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_io::Io;
-use boomfs_wire::{ClusterId, FromDataNode, NodeAddr, NodeId, ToDataNode};
+use boomfs_wire::{ClusterId, FromDataNode, Ino, NodeAddr, NodeId, ToDataNode};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// A way to read that does not work with every DataNode.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Feature {
+    Chunks,
+    ShortCircuit,
+}
 
 pub struct Pool {
     pub io: Io,
@@ -29,9 +37,12 @@ pub struct Pool {
     demoted: Mutex<HashMap<String, u64>>,
     /// DataNodes that are excluded from writes, with the expiry time.
     silent: Mutex<BTreeMap<NodeId, u64>>,
+    /// The features that have failed, with the time of the next attempt.
+    lacking: Mutex<BTreeMap<(NodeId, Feature), u64>>,
     /// DataNodes that reads try first.
     pub local: Mutex<BTreeSet<NodeId>>,
     pub traffic: Arc<Counters>,
+    seed: OnceLock<u64>,
 }
 
 impl Pool {
@@ -45,8 +56,10 @@ impl Pool {
             idle: Mutex::default(),
             demoted: Mutex::default(),
             silent: Mutex::default(),
+            lacking: Mutex::default(),
             local: Mutex::default(),
             traffic: Arc::default(),
+            seed: OnceLock::new(),
         }
     }
 
@@ -166,6 +179,30 @@ impl Pool {
         let mut demoted = self.demoted.lock();
         demoted.retain(|_, until_ns| *until_ns > now_ns);
         demoted.insert(addr.to_owned(), now_ns + nanos(limits::DEMOTION));
+    }
+
+    /// Orders the replicas of a block. It differs between clients, which spreads their load, but not between the
+    /// reads of one client, which therefore find the block in the page cache.
+    pub fn seed_of(&self, ino: Ino, block_start: u64) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (
+            self.seed.get_or_init(|| self.io.random_u64()),
+            ino,
+            block_start,
+        )
+            .hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Keeps reads from using a feature of a DataNode for a while.
+    pub fn note_lack(&self, node: NodeId, feature: Feature) {
+        let until_ns = self.io.mono_ns() + nanos(limits::FEATURE_RETRY);
+        self.lacking.lock().insert((node, feature), until_ns);
+    }
+
+    pub fn lacks(&self, node: NodeId, feature: Feature) -> bool {
+        let until_ns = self.lacking.lock().get(&(node, feature)).copied();
+        until_ns.is_some_and(|until_ns| until_ns > self.io.mono_ns())
     }
 
     /// Whether a DataNode failed recently.

@@ -165,6 +165,7 @@ impl Client {
         }
         let _permit = layers.blocks.pool.budgets.reads.take(1).await;
         let fetch = Fetch {
+            chunks: None,
             meta: &layers.meta,
             pool: &layers.blocks.pool,
             layout: &layers.blocks.layout(ino),

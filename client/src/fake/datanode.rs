@@ -243,6 +243,8 @@ impl State {
             ToDataNode::StoreCopies { .. } => {
                 FromDataNode::Failed(failed(errno::EINVAL, "only DataNodes send copies"))
             }
+            // As a DataNode of an earlier release does.
+            ToDataNode::ReadChunks { .. } => return Reply::Cut,
             ToDataNode::CountHoles { .. } => FromDataNode::Holes { bytes: 0 },
             ToDataNode::Seek { what, offset, .. } => FromDataNode::Found {
                 // The fake does not track holes.

@@ -1,5 +1,6 @@
 //! Reading one block of a file, whatever happens to the file meanwhile.
 
+use crate::blocks::chunks::{ChunkRead, Chunks, OpenReplica};
 use crate::blocks::fetch::{Fetch, LocalBlocks, Written};
 use crate::blocks::layout::{Layout, Locations};
 use crate::describe::Subject;
@@ -7,7 +8,6 @@ use crate::error::Error;
 use crate::files::layer::Files;
 use crate::sync::Mutex;
 use boomfs_wire::{BlockId, Ino, errno};
-use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub struct BlockReader {
     layout: Arc<Layout>,
     locations: Mutex<Locations>,
     seed: u64,
+    open: OpenReplica,
 }
 
 impl LocalBlocks for BlockReader {
@@ -72,7 +73,8 @@ impl BlockReader {
             files: Arc::clone(files),
             layout,
             locations: Mutex::new(locations),
-            seed: files.meta.io.random_u64(),
+            seed: files.blocks.pool.seed_of(ino, first),
+            open: OpenReplica::default(),
         })
     }
 
@@ -85,7 +87,7 @@ impl BlockReader {
     ///
     /// # Errors
     /// As [`FileReader::read_at`](crate::FileReader::read_at).
-    pub async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {
+    pub async fn read(&self, range: Range<u64>) -> Result<Chunks, Error> {
         let overlaps =
             |(from, len): &(u64, u64)| *from < range.end && range.start < from.saturating_add(*len);
         let lost = self.locations.lock().lost.iter().copied().find(overlaps);
@@ -98,17 +100,21 @@ impl BlockReader {
                 why,
             ));
         }
-        Box::pin(self.fetch().range(range)).await
-    }
-
-    fn fetch(&self) -> Fetch<'_> {
-        Fetch {
+        let chunks = ChunkRead::new(&self.open);
+        let fetch = Fetch {
             meta: &self.files.meta,
             pool: &self.files.blocks.pool,
             layout: &self.layout,
             writer: Some(self),
+            chunks: Some(&chunks),
             seed: self.seed,
             deadline: self.files.meta.deadline(),
-        }
+        };
+        Ok(chunks.finish(Box::pin(fetch.range(range)).await?))
+    }
+
+    /// Closes the replica file that it has read, whose space a DataNode could otherwise not free.
+    pub fn close_file(&self) {
+        self.open.close();
     }
 }

@@ -74,6 +74,7 @@ impl Prefetches {
         let blocks = Arc::clone(&self.blocks);
         boomfs_io::spawn(async move {
             let fetch = Fetch {
+                chunks: None,
                 meta: &blocks.meta,
                 pool: &blocks.pool,
                 layout: &Layout::new(ino),

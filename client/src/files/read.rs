@@ -158,6 +158,7 @@ impl Reader {
 
     async fn fetch(&self, range: Range<u64>) -> Result<Bytes, Error> {
         let fetch = Fetch {
+            chunks: None,
             meta: &self.files.meta,
             pool: &self.files.blocks.pool,
             layout: &self.layout,

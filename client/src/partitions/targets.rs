@@ -58,6 +58,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::AcquireStreamLease { ino, .. }
         | Op::CloseStream { ino, .. }
         | Op::RecoverStream { ino }
+        | Op::CountRewrite { ino, .. }
         | Op::AnnounceDemand { ino, .. }
         | Op::TmpFile { dir: ino, .. }
         | Op::SetQuota { dir: ino, .. }

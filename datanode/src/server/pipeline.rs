@@ -571,6 +571,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Opened { .. } => "Opened",
         FromDataNode::Written { .. } => "Written",
         FromDataNode::Data { .. } => "Data",
+        FromDataNode::Chunks { .. } => "Chunks",
         FromDataNode::Scrubs => "Scrubs",
         FromDataNode::Failed(_) => "Failed",
         FromDataNode::Synced { .. } => "Synced",

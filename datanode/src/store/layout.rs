@@ -260,7 +260,7 @@ impl Paths {
 
     /// A replica's file.
     pub fn replica(&self, block: BlockId) -> PathBuf {
-        self.block_dir(block).join(format!("{:016x}", block.0))
+        self.block_dir(block).join(block.file_name())
     }
 }
 

@@ -21,6 +21,7 @@ pub(super) use change::MAX_PENDING;
 pub(crate) use change::packet_matches;
 #[cfg(test)]
 pub(crate) use change::piece_lengths;
+pub(crate) use read::Chunks;
 
 use super::journal::{Image, Record};
 use super::layout::{HEADER_LEN, Header, Layout, Parsed, chunk_len, chunks_of};
@@ -35,6 +36,7 @@ use boomfs_wire::{BlockId, CHUNK, Generation, ReplicaInfo};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -53,6 +55,13 @@ pub(crate) enum Place {
     Home,
     /// An incoming copy, visible only to its pipeline.
     Copy(PathBuf),
+}
+
+/// A range that covers all overwrites of a replica, for readers that must not mix old and new data.
+struct Changed {
+    range: Range<u64>,
+    /// The time of the last one, in monotonic ns.
+    at_ns: u64,
 }
 
 struct Meta {
@@ -83,6 +92,8 @@ struct Meta {
     unsynced: bool,
     /// An overwrite is not yet durable. A crash would restore the old data undetectably.
     overwritten: bool,
+    /// The bytes whose values have changed since startup.
+    changed: Option<Box<Changed>>,
     /// The generation of the last write since startup.
     written: Option<Generation>,
     /// The time of the oldest unflushed write, in monotonic ns.
@@ -180,6 +191,7 @@ impl Replica {
                 lost_writes: found.lost_writes,
                 unsynced: new,
                 overwritten: false,
+                changed: None,
                 written: None,
                 dirty_since: None,
                 lsn: 0,

@@ -88,8 +88,9 @@ impl Packet {
     }
 }
 
-/// Everything of a packet that precedes `data`. This sets the header's length.
-pub fn prefix(header: PacketHeader, checksum: &Checksum, data: &[u8]) -> Vec<u8> {
+/// Everything of a packet that precedes `data`. This sets the header's length. `known` has the checksums of the
+/// first chunks.
+pub fn prefix(header: PacketHeader, checksum: &Checksum, known: &[u32], data: &[u8]) -> Vec<u8> {
     let header = PacketHeader {
         length: data.len() as i32,
         ..header
@@ -98,7 +99,9 @@ pub fn prefix(header: PacketHeader, checksum: &Checksum, data: &[u8]) -> Vec<u8>
     let mut out = vec![0; 4];
     out.put_u16(header.len() as u16);
     out.extend(&header);
-    checksum.compute(data, &mut out);
+    out.extend(known.iter().flat_map(|crc| crc.to_be_bytes()));
+    let rest = data.get(known.len() * checksum.chunk as usize..);
+    checksum.compute(rest.unwrap_or_default(), &mut out);
     let length = out.len() - 2 - header.len() + data.len();
     out.splice(..4, (length as u32).to_be_bytes());
     out

@@ -18,8 +18,8 @@ use tokio::io::AsyncWriteExt;
 
 /// The data in one packet.
 const PACKET: usize = 128 << 10;
-/// The bytes per checksum in a read. Clients take it from the response, and long chunks are twice as fast to sum.
-const READ_CHUNK: usize = 4096;
+/// The bytes per checksum in a read. Clients take it from the response, so they can be given the DataNodes' checksums.
+const READ_CHUNK: usize = boomfs_wire::CHUNK;
 /// The largest block.
 const BLOCK: u64 = 1 << 30;
 
@@ -66,7 +66,7 @@ impl Connection<'_> {
         let range = in_file(&request.header.base.block, range)?;
         let mut pieces = Pieces::open(self.context, version, range).await?;
         // Fetched first, because only the response can carry an error.
-        let mut data = pieces.next().await?;
+        let mut piece = pieces.next().await?;
         let checksum = Checksum {
             kind: if request.send_checksums == Some(false) {
                 checksum::NONE
@@ -88,6 +88,7 @@ impl Connection<'_> {
         let mut seqno = 0;
         loop {
             let is_last = pieces.is_done();
+            let (data, mut known) = (&piece.data, piece.checksums.chunks(PACKET / READ_CHUNK));
             let starts = (0..data.len()).step_by(PACKET);
             let packets = starts.map(|start| data.slice(start..data.len().min(start + PACKET)));
             for part in packets.chain(is_last.then(Bytes::new)) {
@@ -98,7 +99,9 @@ impl Connection<'_> {
                     ..PacketHeader::default()
                 };
                 (offset, seqno) = (offset + part.len() as u64, seqno + 1);
-                parts.extend([packet::prefix(header, &checksum, &part).into(), part]);
+                let known = known.next().filter(|_| checksum.kind == checksum::CRC32C);
+                let prefix = packet::prefix(header, &checksum, known.unwrap_or_default(), &part);
+                parts.extend([prefix.into(), part]);
             }
             let sent = self
                 .context
@@ -111,7 +114,7 @@ impl Connection<'_> {
                 self.last_read = Some(pieces.finish());
                 return Ok(());
             }
-            data = pieces.next().await.map_err(|error| {
+            piece = pieces.next().await.map_err(|error| {
                 tracing::warn!(ino = %version.ino, "read for an HDFS client failed: {error}");
                 io::Error::other(error)
             })?;

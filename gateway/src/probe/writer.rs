@@ -214,7 +214,7 @@ async fn send(
             sync: Some(sync),
             length: 0,
         };
-        let bytes = [&packet::prefix(header, &CRC32C, part), *part].concat();
+        let bytes = [&packet::prefix(header, &CRC32C, &[], part), *part].concat();
         io.timeout(limit, socket.write_all(&bytes)).await??;
     }
     for seqno in 0..parts.len() as i64 {

@@ -88,7 +88,7 @@ impl Download {
     async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {
             if let Some(block) = self.block.as_mut().filter(|block| !block.is_done()) {
-                return block.next().await.map(Some);
+                return Ok(Some(block.next().await?.data));
             }
             if self.left.is_empty() {
                 return Ok(None);

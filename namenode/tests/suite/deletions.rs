@@ -327,7 +327,7 @@ fn a_pinned_block_outlives_its_truncation_and_only_rewrites_count() {
     let Attr { ino, size, .. } = c.lookup(1, "f", false).unwrap();
     let pin = |c: &mut Driver| {
         let answer = c.read_request("pin_blocks", ino, "", vec![list([i(block)])]);
-        answer.unwrap().unwrap()[2..].to_vec()
+        answer.unwrap().unwrap()[2..4].to_vec()
     };
     c.ok(&mut a, cmd("acquire", ino, "", []));
     c.ok(&mut a, commit(ino, size + 1, &[(block, 1, size + 1)]));
@@ -336,8 +336,13 @@ fn a_pinned_block_outlives_its_truncation_and_only_rewrites_count() {
     let overwrite = [i(size + 2), none(), list([s("now")])];
     c.ok(&mut a, cmd("commit", ino, "", overwrite));
     assert_eq!(pin(&mut c), [i(1), b(true)]);
+    // Several readers report the same overwrite.
+    for _ in 0..2 {
+        c.ok(&mut a, cmd("count_rewrite", ino, "", [i(1)]));
+        assert_eq!(pin(&mut c), [i(2), b(true)]);
+    }
     c.ok(&mut a, resize(ino, 0));
-    assert_eq!(pin(&mut c), [i(2), b(false)]);
+    assert_eq!(pin(&mut c), [i(3), b(false)]);
     c.sent.clear();
     pass(&mut c, &a, &nodes, 29);
     assert_eq!(c.deletions(), []);

@@ -142,6 +142,10 @@ pub enum Answer {
         rewrites: u64,
         /// Whether the file still has one of the blocks.
         has_block: bool,
+        /// Whether a client holds its write lease.
+        is_leased: bool,
+        /// The cluster time, which is the clock of [`Attr::contents`]; 0 if it is unknown.
+        now_ns: i64,
     },
     /// A page of a directory as the rules have packed it (`namenode/rules/reads/list_names.olg`). Converting it would take
     /// longer than making it.

@@ -625,6 +625,13 @@ pub enum Op {
         /// Whether they refuse them.
         on: bool,
     },
+    /// Counts an overwrite that a gateway has noticed before the NameNode.
+    CountRewrite {
+        /// The file.
+        ino: Ino,
+        /// The count that the gateway has seen. Nothing happens if it has changed since.
+        rewrites: u64,
+    },
 }
 
 /// The most path components in an [`Op::IfPaths`].

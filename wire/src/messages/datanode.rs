@@ -151,6 +151,35 @@ pub enum ToDataNode {
         /// The blocks; at most [`MAX_STORED`].
         blocks: Vec<NewBlock>,
     },
+    /// Like [`ToDataNode::Read`], but answered by [`FromDataNode::Chunks`].
+    ReadChunks {
+        /// Must match the DataNode's cluster.
+        cluster: ClusterId,
+        /// The block.
+        block: BlockId,
+        /// The generation; a replica of a lower one is refused as stale.
+        generation: Generation,
+        /// Start, bytes.
+        offset: u64,
+        /// Length, bytes; at most [`MAX_READ`].
+        length: u64,
+        /// The client runs on the DataNode's machine, and would rather read the replica's file itself.
+        short_circuit: bool,
+        /// The access token for reading the block.
+        grant: Option<BlockToken>,
+    },
+}
+
+/// Where a client on the DataNode's machine finds chunks. The file can change at any time, so only data that
+/// matches the checksums of the same reply is valid.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileRange {
+    /// The directory of the file, whose name is [`BlockId::file_name`].
+    pub directory: String,
+    /// Start in the file, bytes.
+    pub offset: u64,
+    /// Length, bytes.
+    pub length: u64,
 }
 
 /// The target of a seek. An all-zero chunk counts as a hole even if it was written.
@@ -256,6 +285,19 @@ pub enum FromDataNode {
         blocks: Vec<BlockId>,
         /// The blocks whose replicas stay in the trash, and why.
         failed: Vec<(BlockId, Failure)>,
+    },
+    /// Chunks, in a file or else as the frame's body.
+    Chunks {
+        /// Where they start in the block (a multiple of [`CHUNK`](super::CHUNK)).
+        start: u64,
+        /// CRC-32C of each chunk; the last may be short.
+        checksums: Vec<u32>,
+        /// Length of the replica, bytes.
+        length: u64,
+        /// The time since the last overwrite that may have changed them. A restart of the DataNode forgets it.
+        overwritten_ns_ago: Option<u64>,
+        /// Where to read them, if the body is empty.
+        file: Option<FileRange>,
     },
 }
 

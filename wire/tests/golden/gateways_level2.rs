@@ -1,7 +1,7 @@
 //! The messages that gateways have gained with rule level 2.
 
 use super::*;
-use boomfs_wire::{Account, Blob, Proxy};
+use boomfs_wire::{Account, Blob, FileRange, Proxy};
 
 pub fn messages(book: &mut Book) {
     let text = |text: &str| text.to_owned();
@@ -63,6 +63,8 @@ pub fn messages(book: &mut Book) {
         attr: attr(Kind::File),
         rewrites: 11,
         has_block: true,
+        is_leased: false,
+        now_ns: 12,
     };
     book.answer("version", version);
     let list = ReadOp::ListPacked {
@@ -74,4 +76,28 @@ pub fn messages(book: &mut Book) {
     book.op("set_hdfs_safe_mode", Op::SetHdfsSafeMode { on: true });
     book.read("hdfs_safe_mode", ReadOp::HdfsSafeMode);
     book.answer("packed_names", Answer::PackedNames(Blob(vec![0x40, 0])));
+    let (ino, rewrites) = (Ino(14), 15);
+    book.op("count_rewrite", Op::CountRewrite { ino, rewrites });
+    let read = ToDataNode::ReadChunks {
+        cluster: ClusterId(1),
+        block: BlockId(2),
+        generation: Generation(3),
+        offset: 4,
+        length: 5,
+        short_circuit: true,
+        grant: None,
+    };
+    book.add("read_chunks", &read);
+    let chunks = FromDataNode::Chunks {
+        start: 4096,
+        checksums: vec![6],
+        length: 4103,
+        overwritten_ns_ago: Some(8),
+        file: Some(FileRange {
+            directory: text("/d"),
+            offset: 8192,
+            length: 7,
+        }),
+    };
+    book.add("chunks", &chunks);
 }

@@ -73,6 +73,7 @@ impl Writer {
             return Ok(overlay(Bytes::new(), &waiting, &range));
         }
         let fetch = Fetch {
+            chunks: None,
             meta: &self.meta,
             pool: &self.pool,
             layout: &self.layout,

@@ -5,8 +5,8 @@
 //! NameNode has repaired its replica.
 
 use crate::blocks::connection::{Failed, NodeError, has_failed};
-use crate::blocks::fetch::read_replica;
 use crate::blocks::pipeline::{Pipeline, PipelineParams};
+use crate::blocks::replica::read_replica;
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
 use crate::files::writer::attempt::{Attempt, Route};

@@ -156,3 +156,16 @@ fn sequential_reader_reads_ahead_and_sees_every_byte() {
         assert_eq!(reader.read_at(0, 100).await.unwrap(), bytes.slice(0..5));
     });
 }
+
+#[test]
+fn a_block_reader_works_with_datanodes_of_an_earlier_release() {
+    writing(29, 3, 1 << 20, async |_, client, writer| {
+        let (ino, data) = (writer.ino(), pattern(1, 20_000));
+        writer.write_at(0, data.clone()).await.unwrap();
+        writer.close().await.unwrap();
+        let contents = getattr(client, ino).await.contents;
+        let reader = client.open_blocks(ino, contents, 0..20_000).await.unwrap();
+        let chunks = reader.read(0..20_000).await.unwrap();
+        assert_eq!((chunks.data, chunks.checksums), (data, vec![]));
+    });
+}

@@ -1,7 +1,7 @@
 //! Changes to a replica's data, length and generation.
 
 use super::read::crcs_of_zeros;
-use super::{MAX_JOURNALED, Meta, Replica, image};
+use super::{Changed, MAX_JOURNALED, Meta, Replica, image};
 use crate::errno::{EEXIST, EFBIG, EINVAL, ENOSPC, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
 use crate::mutex::lock;
@@ -144,9 +144,17 @@ impl Replica {
         }
         let length = lock(&self.meta).length;
         let pieces = self.pieces(offset, data, crcs, length).await?;
+        let changes = offset < before && !self.repeats_tail(before, offset, data).await;
         {
             let mut m = lock(&self.meta);
             m.overwritten |= offset < before;
+            if changes {
+                let old = m.changed.take().map_or(offset..offset, |old| old.range);
+                m.changed = Some(Box::new(Changed {
+                    range: old.start.min(offset)..old.end.max(end.min(before)),
+                    at_ns: self.shared.io.mono_ns(),
+                }));
+            }
             m.written = Some(m.generation);
         }
         if let Some(file) = &file {
@@ -155,6 +163,19 @@ impl Replica {
         self.put_journaled(&pieces, end).await?;
         lock(&self.meta).floor = chunks_of(length.max(end));
         Ok(())
+    }
+
+    /// Whether a write only repeats the end of the last chunk and goes on from there, as an append of whole pages does.
+    async fn repeats_tail(&self, length: u64, offset: u64, data: &[u8]) -> bool {
+        let last = chunks_of(length).saturating_sub(1);
+        let Some(skip) = offset.checked_sub(chunk_start(last)) else {
+            return false;
+        };
+        let old = self.fetch(last, last + 1, length).await;
+        old.is_ok_and(|(old, _)| {
+            old.get(skip as usize..)
+                .is_some_and(|old| data.starts_with(old))
+        })
     }
 
     pub(super) async fn open_for_change(&self) -> Res<File> {

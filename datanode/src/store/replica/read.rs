@@ -8,9 +8,10 @@ use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
 };
 use crate::store::sparse::is_zero;
-use boomfs_wire::{CHUNK, Generation, MAX_READ, Seek};
+use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, Seek};
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 
 /// Whole chunks of a replica.
 pub(crate) struct Chunks {
@@ -21,6 +22,10 @@ pub(crate) struct Chunks {
     pub crcs: Vec<u32>,
     /// Length of the replica, bytes.
     pub length: u64,
+    /// The time since the last overwrite that may have changed them.
+    pub overwritten_ns_ago: Option<u64>,
+    /// Where they are, if `data` was not read.
+    pub file: Option<FileRange>,
 }
 
 pub(crate) struct Verified {
@@ -182,27 +187,65 @@ impl Replica {
 
     /// Whole chunks that cover a range, verified.
     pub async fn read(&self, generation: Generation, offset: u64, length: u64) -> Res<Chunks> {
+        self.chunks(generation, offset, length, false).await
+    }
+
+    /// Like [`Replica::read`]. With `short_circuit`, chunks that are in place are left for the client to read.
+    pub async fn chunks(
+        &self,
+        generation: Generation,
+        offset: u64,
+        length: u64,
+        short_circuit: bool,
+    ) -> Res<Chunks> {
         let _shared = self.gate.read().await;
         let now = self.length_of(generation)?;
         let end = offset.saturating_add(length).min(now);
-        let first = u32::try_from(offset / CHUNK64).unwrap_or(u32::MAX);
-        if offset >= end {
-            return Ok(Chunks {
-                start: offset - offset % CHUNK64,
-                data: Vec::new(),
-                crcs: Vec::new(),
-                length: now,
-            });
-        }
-        let (data, crcs) = self.fetch_verified(first, chunks_of(end), now).await?;
-        count(&self.shared.metrics.reads);
-        add(&self.shared.metrics.bytes_read, data.len() as u64);
-        Ok(Chunks {
-            start: chunk_start(first),
-            data,
-            crcs,
+        let mut chunks = Chunks {
+            start: offset - offset % CHUNK64,
+            data: Vec::new(),
+            crcs: Vec::new(),
             length: now,
-        })
+            overwritten_ns_ago: None,
+            file: None,
+        };
+        if offset >= end {
+            return Ok(chunks);
+        }
+        let changed_ns = lock(&self.meta).changed.as_ref().and_then(|changed| {
+            (changed.range.start < end && offset < changed.range.end).then_some(changed.at_ns)
+        });
+        let (first, end) = (chunks_of(chunks.start), chunks_of(end));
+        let bytes = chunk_start(end).min(now) - chunks.start;
+        if short_circuit
+            && let Some(directory) = self.directory_with(first..end)
+            && let Ok(crcs) = self.checksums(first, end).await
+        {
+            chunks.crcs = crcs;
+            chunks.file = Some(FileRange {
+                directory,
+                offset: self.layout.chunk_at(first),
+                length: bytes,
+            });
+        } else {
+            (chunks.data, chunks.crcs) = self.fetch_verified(first, end, now).await?;
+        }
+        let now_ns = self.shared.io.mono_ns();
+        chunks.overwritten_ns_ago = changed_ns.map(|at_ns| now_ns.saturating_sub(at_ns));
+        count(&self.shared.metrics.reads);
+        add(&self.shared.metrics.bytes_read, bytes);
+        Ok(chunks)
+    }
+
+    /// The directory of the replica's file, if that has the current version of these chunks.
+    fn directory_with(&self, chunks: Range<u32>) -> Option<String> {
+        let m = lock(&self.meta);
+        if !m.has_file || m.is_packed || m.pending.range(chunks).next().is_some() {
+            return None;
+        }
+        drop(m);
+        let path = std::path::absolute(self.path()).ok()?;
+        Some(path.parent()?.to_str()?.to_owned())
     }
 
     /// Reads exactly `length` bytes from a chunk-aligned offset, with their checksums.

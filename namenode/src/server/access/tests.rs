@@ -112,7 +112,7 @@ fn each_operation_needs_its_privilege() {
             "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
              RegisterGateway Stream Outcome FindAccount FindGroup Credential RenameAcrossQuotas IssueDelegationToken \
              RenewDelegationToken CancelDelegationToken AuthorizeLogin PinBlocks ListPacked \
-             SetHdfsSafeMode HdfsSafeMode",
+             SetHdfsSafeMode HdfsSafeMode CountRewrite",
         ),
         (
             "ok EPERM EPERM EPERM EROFS",
