@@ -72,6 +72,12 @@ def rate(cluster: Processes, url: str, command: str) -> float:
     return measured
 
 
+def one_round(sides: list[tuple[Processes, str]], command: str, n: int) -> list[float]:
+    """The sides take turns in going first, because Spark's JVM keeps getting faster."""
+    step = -1 if n % 2 else 1
+    return [rate(*side, command.format(n=n)) for side in sides[::step]][::step]
+
+
 def restart(ours: Boomfs, theirs: Hdfs) -> None:
     os.sync()
     for cluster in (ours, theirs):
@@ -91,12 +97,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("jars", type=Path, help="pyspark/jars of pyspark 2.4.8")
     parser.add_argument("tasks", nargs="*", default=[*TASKS])
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=4)
+    parser.add_argument("--remote", action="store_true", help="no short-circuit reads")
     args = parser.parse_args()
     rows = [row for task in args.tasks for row in TASKS[task]]
     rounds = range(WARM_UP + args.rounds)
     with ExitStack() as cleanup:
-        ours = Boomfs(cleanup, 1, 1, "--hdfs-auth=simple", "--plaintext-data")
+        host = ["--host=elsewhere"] if args.remote else []
+        ours = Boomfs(cleanup, 1, 1, "--hdfs-auth=simple", "--plaintext-data", *host)
         theirs = Hdfs(cleanup, args.jars.resolve())
         sides: list[tuple[Processes, str]] = [
             (ours, f"hdfs://{ours.gateways[0]}"),
@@ -110,9 +118,7 @@ def main() -> None:
 
         print(f"{'per second, median':28}{'boomfs':>9}{'HDFS':>9}{'ratio':>7}  rounds")
         for name, _, command in rows:
-            pairs = [
-                [rate(*side, command.format(n=n)) for side in sides] for n in rounds
-            ]
+            pairs = [one_round(sides, command, n) for n in rounds]
             a, b = (median(side) for side in zip(*pairs[WARM_UP:], strict=True))
             ratios = sorted(x / y for x, y in pairs[WARM_UP:])
             spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
