@@ -92,6 +92,8 @@ struct Meta {
     unsynced: bool,
     /// An overwrite is not yet durable. A crash would restore the old data undetectably.
     overwritten: bool,
+    /// The same for an overwrite whose sync has begun.
+    syncs_overwrite: bool,
     /// The bytes whose values have changed since startup.
     changed: Option<Box<Changed>>,
     /// The generation of the last write since startup.
@@ -191,6 +193,7 @@ impl Replica {
                 lost_writes: found.lost_writes,
                 unsynced: new,
                 overwritten: false,
+                syncs_overwrite: false,
                 changed: None,
                 written: None,
                 dirty_since: None,

@@ -28,7 +28,11 @@ impl Replica {
 
     /// Syncs if data was overwritten. A lost overwrite is undetectable, whereas a lost append leaves a shorter replica.
     pub async fn sync_overwritten(&self) -> Res<()> {
-        if lock(&self.meta).overwritten {
+        let is_needed = {
+            let m = lock(&self.meta);
+            m.overwritten || m.syncs_overwrite
+        };
+        if is_needed {
             self.sync().await?;
         }
         Ok(())
@@ -59,7 +63,7 @@ impl Replica {
         self.finish_truncation().await?;
         let (length, floor, last, done, owed) = {
             let mut m = lock(&self.meta);
-            m.overwritten = false;
+            m.syncs_overwrite |= std::mem::take(&mut m.overwritten);
             (m.length, m.floor, m.lsn, m.logged == m.length, m.sync_owed)
         };
         let end = chunks_of(length);
@@ -88,6 +92,7 @@ impl Replica {
         self.shared.sync_journal(self.block, lsn).await?;
         let mut m = lock(&self.meta);
         m.synced = m.synced.max(length);
+        m.syncs_overwrite = false;
         if m.length == length && m.is_in_place() && m.lsn <= lsn {
             m.dirty_since = None;
         }

@@ -533,3 +533,34 @@ proptest! {
         simulate(seed, rounds, packs_from);
     }
 }
+
+#[test]
+fn a_close_waits_for_the_background_sync_of_its_overwrite() {
+    let world = World::new(3);
+    world.run(async {
+        let store = open(&world.node("dn")).await;
+        let w = new_block(&store, 1, 1, 1 << 20).await.unwrap();
+        write(&w, 0, &pattern(70_000, 1)).await.unwrap();
+        w.replica.sync().await.unwrap();
+        write(&w, 0, &pattern(70_000, 2)).await.unwrap();
+        world.set_sync_delay_ms("dn", 1000);
+        let mut background = std::pin::pin!(w.replica.sync());
+        let is_done = tokio::select! {
+            biased;
+            _ = &mut background => true,
+            () = std::future::ready(()) => false,
+        };
+        assert!(!is_done, "the sync must be in progress");
+        let first = tokio::select! {
+            biased;
+            synced = background => synced.map(|()| "sync"),
+            closed = w.replica.sync_overwritten() => closed.map(|()| "close"),
+        };
+        assert_eq!(first.unwrap(), "sync");
+    });
+    world.crash_with("dn", Unsynced::Lost);
+    world.run(async {
+        let store = open(&world.node("dn")).await;
+        assert!(read_all(&store, 1).await.unwrap() == pattern(70_000, 2));
+    });
+}
