@@ -545,6 +545,15 @@ fn is_safe(term: &Term) -> bool {
     match term {
         Term::Atom(_) | Term::Not(_) => true,
         Term::Test(Expr::Binary(op, a, b)) => lag::compares(*op) && is_plain(a) && is_plain(b),
+        Term::Agg { agg, body, .. } => {
+            let is_safe_argument = |e: &Expr| match e {
+                Expr::List(items) => items.iter().all(is_plain),
+                other => is_plain(other),
+            };
+            !matches!(agg.op, AggOp::Sum | AggOp::Avg | AggOp::Top | AggOp::Least)
+                && agg.args.iter().all(is_safe_argument)
+                && body.iter().all(is_safe)
+        }
         _ => false,
     }
 }

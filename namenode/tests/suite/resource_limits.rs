@@ -308,6 +308,26 @@ fn xattrs_are_read_only_when_their_command_runs() {
 }
 
 #[test]
+fn a_page_of_a_directory_reads_only_its_own_entries() {
+    let (mut c, mut a) = Driver::with_client(1);
+    let all = Vec::from_iter((0..3_000).map(|name| create(1, &name.to_string())));
+    for some in all.chunks(100) {
+        assert!(c.batch(&mut a, some).iter().all(Result::is_ok));
+    }
+    c.restart_within(2_000, |_, _| ());
+    c.hello("a", a.session, 0);
+    for (op, args) in [
+        ("readdir", vec![i(0), i(10)]),
+        ("list_names", vec![s(""), i(10), b(false)]),
+        ("list_packed", vec![s(""), i(10)]),
+    ] {
+        let reply = c.read_request(op, 1, "", args).unwrap().unwrap();
+        let page = reply.iter().find_map(Value::as_list).unwrap();
+        assert_eq!(page.len(), 10, "{op}");
+    }
+}
+
+#[test]
 fn directory_rename_is_limited_in_depth() {
     let mut c = with_limits(1, &[("MAX_DEPTH", 3)]);
     let mut a = c.client("a");

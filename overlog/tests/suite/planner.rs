@@ -53,6 +53,8 @@ const QUERIES: &[&str] = &[
     "reach(U, S) :- inode(I, U, S), notin entry(0, _, I); reach(A, C) :- reach(A, B), reach(B, C); ? reach(A, B);",
     "even(0); odd(I) :- even(D), entry(D, _, I); even(I) :- odd(D), entry(D, _, I); ? odd(I);",
     "? dir(D), L := least<2, [S, U]> { inode(_, U, S), S > D };",
+    "? dir(D), L := least<2, [N, C, M]> { entry(D, N, I), C := count<*> { entry(I, _, _) },
+       M := list<[U, S]> { inode(I, U, S) } };",
     "? r(U, count<I>, sum<S>, max<S>) :- inode(I, U, S), S != 1, I != U;",
     "? r(U % 2, S, sum<I / S>) :- inode(I, U, S), I / S > 1, S > 0;",
     "? r(count<I>) :- inode(I, U, U);",
