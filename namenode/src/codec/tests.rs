@@ -59,7 +59,7 @@ fn encoded(json: &str) -> String {
     }
 }
 
-/// Requests, each followed by its encoding. Logs contain these rows, so existing lines must not change.
+/// Requests, each followed by its encoding. Logs contain these rows, so existing rows must not change.
 pub(crate) fn samples() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = include_str!("requests.txt").lines().map(str::trim);
     lines.clone().zip(lines.skip(1)).step_by(2)
@@ -235,8 +235,9 @@ fn expensive_requests_use_more_of_the_run_budget() {
         })
     };
     assert_eq!(rename(&["a"], &["b"]), 0);
-    // Besides the path, the way up from there.
-    assert!(rename(&["a"], &["b", "c"]) > 2 * 64);
+    // HDFS clients always send whole paths.
+    let whole_paths = rename(&["a", "b", "c"], &["a", "b", "d"]);
+    assert!((12..=16).contains(&(steps::MOST / whole_paths)));
 }
 
 /// The rules count on from what others say.
