@@ -140,7 +140,7 @@ pub(crate) fn end_list(out: &mut Vec<u8>) {
 fn pack_text(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
     let mut rest = bytes;
-    while let Some(at) = rest.iter().position(|b| *b == 0) {
+    while let Some(at) = find_zero(rest) {
         let (head, tail) = rest.split_at(at);
         out.extend_from_slice(head);
         out.extend_from_slice(&[0, 0xff]);
@@ -177,17 +177,34 @@ pub fn skip(bytes: &[u8]) -> usize {
     let Some(&tag) = bytes.first() else {
         return 0;
     };
-    match (length_of(tag), tag) {
-        (0, STR | BYTES | ADDR) => skip_text(bytes),
-        (0, LIST) => skip_list(bytes),
-        (length, _) => length,
+    match length_of(tag) {
+        0 => skip_variable(bytes),
+        length => length,
     }
 }
 
+/// The position of the first zero byte.
+#[inline]
+fn find_zero(bytes: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let (words, rest) = bytes.as_chunks();
+    for (at, word) in words.iter().enumerate() {
+        // The lowest bit that is set belongs to the first zero byte.
+        let word = u64::from_le_bytes(*word);
+        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
+        if zeros != 0 {
+            return Some(8 * at + zeros.trailing_zeros() as usize / 8);
+        }
+    }
+    Some(8 * words.len() + rest.iter().position(|b| *b == 0)?)
+}
+
+#[inline]
 fn skip_text(bytes: &[u8]) -> usize {
-    let mut at = 1;
+    // The tag is not zero, and searching it too keeps more strings within whole words.
+    let mut at = 0;
     while let Some(rest) = bytes.get(at..) {
-        let Some(zero) = rest.iter().position(|b| *b == 0) else {
+        let Some(zero) = find_zero(rest) else {
             return 0;
         };
         match rest.get(zero + 1) {
@@ -197,6 +214,16 @@ fn skip_text(bytes: &[u8]) -> usize {
         }
     }
     0
+}
+
+/// The length of a value that is not an int, a float or a bool.
+#[inline(never)]
+fn skip_variable(bytes: &[u8]) -> usize {
+    match bytes.first() {
+        Some(&(STR | BYTES | ADDR)) => skip_text(bytes),
+        Some(&LIST) => skip_list(bytes),
+        _ => 0,
+    }
 }
 
 fn skip_list(bytes: &[u8]) -> usize {
@@ -255,6 +282,20 @@ pub fn unpack_int(bytes: &[u8]) -> Option<i64> {
     Some(if negative { !x } else { x })
 }
 
+/// Decodes the int at the start of `bytes`, and returns the remaining bytes. Returns `None` for other types.
+#[inline]
+pub fn split_int(bytes: &[u8]) -> Option<(i64, &[u8])> {
+    // Most ints are not negative, and far enough from the end to be read as one word.
+    if let Some((&tag @ INT_ZERO..=0x18, rest)) = bytes.split_first()
+        && let Some(word) = rest.first_chunk()
+    {
+        let n = u32::from(tag - INT_ZERO);
+        let int = u64::from_be_bytes(*word).unbounded_shr(64 - 8 * n);
+        return Some((int.try_into().ok()?, rest.get(n as usize..)?));
+    }
+    Some((unpack_int(bytes)?, bytes.get(skip(bytes)..)?))
+}
+
 /// The packed elements of one packed list. Returns `None` for other types.
 #[inline]
 pub fn list_elements(value: &[u8]) -> Option<&[u8]> {
@@ -279,8 +320,8 @@ pub fn unpack(bytes: &[u8], depth: usize) -> Option<(Value, &[u8])> {
         // Most lists are short records of integers.
         let mut items = Vec::with_capacity(inner.len().min(16));
         while inner.first() != Some(&LIST_END) {
-            let (v, after) = match unpack_int(inner).filter(|_| depth < MAX_DEPTH) {
-                Some(int) => (Value::Int(int), inner.get(skip(inner)..)?),
+            let (v, after) = match split_int(inner).filter(|_| depth < MAX_DEPTH) {
+                Some((int, after)) => (Value::Int(int), after),
                 None => unpack(inner, depth + 1)?,
             };
             items.push(v);
@@ -330,6 +371,9 @@ fn pass(bytes: &[u8], depth: usize) -> Option<&[u8]> {
 
 fn unpack_text(body: &[u8]) -> Vec<u8> {
     let body = body.get(..body.len().saturating_sub(2)).unwrap_or_default();
+    if find_zero(body).is_none() {
+        return body.to_vec();
+    }
     let mut out = Vec::with_capacity(body.len());
     let mut escaped = false;
     for &b in body {
@@ -396,4 +440,44 @@ pub fn type_of(bytes: &[u8]) -> Option<Type> {
         &LIST => Type::List,
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A value's bytes, followed by each amount of other data up to more than a word.
+    fn followed(value: &Value) -> impl Iterator<Item = (Vec<u8>, usize)> {
+        let row = Row::new(std::slice::from_ref(value));
+        (0..10).map(move |rest| ([row.as_bytes(), &vec![0xff; rest]].concat(), rest))
+    }
+
+    #[test]
+    fn ints_of_every_width_are_split_off() {
+        let ints = (0..64).flat_map(|bits| [i64::MAX >> bits, i64::MIN >> bits, 1 << bits]);
+        for int in ints {
+            for (bytes, rest) in followed(&Value::Int(int)) {
+                assert_eq!(split_int(&bytes), Some((int, &vec![0xff; rest][..])));
+            }
+        }
+        assert_eq!(split_int(&[0x18, 0x80, 0, 0, 0, 0, 0, 0, 0]), None);
+        assert_eq!(split_int(&[0x12, 1]), None);
+    }
+
+    #[test]
+    fn text_ends_correctly_wherever_its_zero_byte_is() {
+        for (length, filler) in (0..26).flat_map(|n| [(n, 0x01), (n, 0x80), (n, 0xff)]) {
+            for zero in 0..=length {
+                let text =
+                    Vec::from_iter((0..length).map(|at| if at == zero { 0 } else { filler }));
+                let value = Value::bytes(text);
+                for (bytes, rest) in followed(&value) {
+                    assert_eq!(
+                        unpack(&bytes, 0),
+                        Some((value.clone(), &vec![0xff; rest][..]))
+                    );
+                }
+            }
+        }
+    }
 }
