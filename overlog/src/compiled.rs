@@ -20,8 +20,8 @@ pub use groups::{Count, Distinct, Extreme, Greatest, Groups, Least, List, Set, S
 pub use rows::{Index, Rows};
 pub use tables::{Range, TableRows, Tables};
 pub use values::{
-    B, Item, Key, Pack, Parts, Writer, as_bool, as_int, boolean, head, is, is_int, items, nth,
-    parts, tail, take, take_bool, take_int, typed,
+    B, Item, Key, Pack, Parts, Writer, adjacent, as_bool, as_int, boolean, head, is, is_int, items,
+    nth, parts, tail, take, take_bool, take_int, take_many, typed,
 };
 
 use crate::ir::RelId;

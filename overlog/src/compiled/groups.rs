@@ -149,10 +149,11 @@ impl<T: Ord> Greatest<T> {
     }
 }
 
-fn list<'t, T: Item>(arena: &'t Bump, items: impl ExactSizeIterator<Item = T>) -> B<'t> {
-    let mut out = Writer::new(arena, 8 * items.len() + 2);
+fn list<'t, T: Item>(arena: &'t Bump, items: &[T]) -> B<'t> {
+    let length: usize = items.iter().map(|item| item.pack(<[u8]>::len)).sum();
+    let mut out = Writer::new(arena, length + 2);
     out.begin_list();
-    items.for_each(|item| out.pack(item));
+    items.iter().for_each(|item| out.pack(*item));
     out.end_list();
     out.end()
 }
@@ -174,7 +175,7 @@ impl<T: Item> List<T> {
     /// The values as a packed list, in ascending order.
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
-        list(arena, self.0.into_iter())
+        list(arena, &self.0)
     }
 }
 
@@ -196,7 +197,7 @@ impl<T: Item> Set<T> {
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
         self.0.dedup();
-        list(arena, self.0.into_iter())
+        list(arena, &self.0)
     }
 }
 
@@ -255,6 +256,6 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.truncate();
         self.run.extend(self.items);
-        list(arena, self.run.into_iter())
+        list(arena, &self.run)
     }
 }

@@ -1,7 +1,7 @@
 //! Read access to tables and views as of the start of a tick.
 
 use crate::compiled::{B, Key, Pack, Writer, values};
-use crate::engine::index::{Cursor, Snapshot};
+use crate::engine::index::{Cursor, Found, Snapshot};
 use crate::engine::interpreter::{UNBOUND, World};
 use crate::engine::state::State;
 use crate::eval::{Ev, apply, arithmetic};
@@ -14,6 +14,18 @@ use std::cell::{Cell, OnceCell, RefCell};
 
 /// A tick seldom reads more arrangements than this.
 const USUAL_SNAPSHOTS: usize = 32;
+
+/// The number of point lookups that are remembered, and the most bytes in their keys.
+const MEMOS: usize = 8;
+const MEMO_KEY: usize = 32;
+
+/// The last point lookup in an arrangement. The paths of a batch mostly start alike, so a rule repeats its lookups.
+#[derive(Clone, Copy)]
+struct Memo {
+    index: usize,
+    key: ([u8; MEMO_KEY], usize),
+    found: Option<Found>,
+}
 
 /// A bound on the column after a prefix, and whether it is exclusive.
 pub type Range<'k> = Option<(&'k [u8], bool)>;
@@ -31,6 +43,7 @@ pub struct Tables<'s> {
     /// The filled entries of `taken`.
     seen: RefCell<Vec<usize>>,
     cursors: RefCell<Vec<Cursor>>,
+    memos: [Cell<Option<Memo>>; MEMOS],
     found: Cell<u64>,
     limit: u64,
     gave_up: Cell<Option<RuleId>>,
@@ -53,6 +66,7 @@ impl<'s> Tables<'s> {
             taken,
             seen: RefCell::new(Vec::with_capacity(USUAL_SNAPSHOTS)),
             cursors: RefCell::default(),
+            memos: Default::default(),
             found: Cell::new(0),
             limit,
             gave_up: Cell::new(None),
@@ -117,7 +131,22 @@ impl<'s> Tables<'s> {
     /// Looks up a row by a unique key.
     pub fn point(&self, index: usize, key: &Key) -> Option<(B<'s>, B<'s>)> {
         self.found.set(self.found.get() + 1);
-        self.snapshot(index)?.point(&key.point())
+        let snapshot = self.snapshot(index)?;
+        let memo = self.memos.get(index % MEMOS).zip(key.padded());
+        let found = match memo.and_then(|(memo, key)| {
+            memo.get()
+                .filter(|last| (last.index, last.key) == (index, key))
+        }) {
+            Some(last) => last.found,
+            None => {
+                let found = snapshot.locate(&key.point());
+                if let Some((memo, key)) = memo {
+                    memo.set(Some(Memo { index, key, found }));
+                }
+                found
+            }
+        };
+        found.map(|found| snapshot.found(found))
     }
 
     /// Scans the rows that have a column prefix and whose next column is in a range.

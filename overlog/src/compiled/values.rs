@@ -58,7 +58,31 @@ pub fn take<'t>(rest: &mut B<'t>) -> B<'t> {
 
 /// Takes the first value, which must be an int.
 pub fn take_int(rest: &mut B<'_>) -> i64 {
-    packed::unpack_int(take(rest)).unwrap_or_default()
+    let Some((int, after)) = packed::split_int(rest) else {
+        take(rest);
+        return 0;
+    };
+    *rest = after;
+    int
+}
+
+/// Takes the first `N` values.
+#[inline(never)]
+pub fn take_many<'t, const N: usize>(rest: &mut B<'t>) -> [B<'t>; N] {
+    let (mut values, mut left) = ([&[][..]; N], *rest);
+    for value in &mut values {
+        (*value, left) = packed::split_first(left);
+    }
+    *rest = left;
+    values
+}
+
+/// The part of a row from one of its values to a later one.
+#[inline]
+pub fn adjacent<'t>(row: B<'t>, first: B<'_>, last: B<'_>) -> B<'t> {
+    let offset = |value: B<'_>| value.as_ptr().addr().wrapping_sub(row.as_ptr().addr());
+    row.get(offset(first)..offset(last).wrapping_add(last.len()))
+        .unwrap_or_default()
 }
 
 /// Takes the first value, which must be a bool.
@@ -150,6 +174,8 @@ impl<'t> Writer<'t> {
     }
 
     pub fn put(&mut self, bytes: &[u8]) {
+        // Without room for the end of its list, a large value would be copied twice.
+        self.0.reserve(bytes.len() + 1);
         self.0.extend_from_slice_copy(bytes);
     }
 
@@ -288,6 +314,13 @@ impl Key {
                 .extend_from_slice(self.short.get(..self.len).unwrap_or_default());
         }
         self.long.extend_from_slice(bytes);
+    }
+
+    /// The leading bytes of a key that has no others, padded with zeros, and its length.
+    #[inline]
+    pub(super) fn padded<const N: usize>(&self) -> Option<([u8; N], usize)> {
+        let is_short = self.len <= N && self.long.is_empty();
+        Some((*self.short.first_chunk().filter(|_| is_short)?, self.len))
     }
 
     #[inline]

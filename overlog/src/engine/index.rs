@@ -29,16 +29,31 @@ impl Snapshot {
     /// Looks up a row by a unique key. The newest update of that key wins.
     #[inline]
     pub fn point(&self, point: &Point<'_>) -> Option<(&[u8], &[u8])> {
+        self.locate(point).map(|found| self.found(found))
+    }
+
+    /// The row that [`Snapshot::locate`] has found.
+    #[inline]
+    pub(crate) fn found(&self, Found(place): Found) -> (&[u8], &[u8]) {
+        match place {
+            (RECENT, change, _) => self.recent.change(change),
+            _ => self.row(place),
+        }
+    }
+
+    /// Like [`Snapshot::point`], without borrowing the row.
+    pub(crate) fn locate(&self, point: &Point<'_>) -> Option<Found> {
         let identity = hash(point.prefix.get(..point.identity)?);
         if let Some(known) = self.recent.point(identity, point) {
-            return known;
+            return known.map(|change| Found((RECENT, change, 0)));
         }
         let key = match point.key {
             Some(key) if key != point.identity => hash(point.prefix.get(..key)?),
             _ => identity,
         };
-        let mut newest_first = self.batches.iter().rev();
-        newest_first.find_map(|b| find(b, key, point)).flatten()
+        let mut newest_first = self.batches.iter().enumerate().rev();
+        let (batch, found) = newest_first.find_map(|(at, b)| Some((at, find(b, key, point)?)))?;
+        found.map(|(key, val)| Found((batch, key, val)))
     }
 
     /// The number of stored updates, which is at least the number of rows.
@@ -105,12 +120,9 @@ fn multiplicity(batch: &Batch<Tick>, val: usize) -> Diff {
     (low..high).map(|i| *batch.storage.upds.get_abs(i).1).sum()
 }
 
-/// Looks up a unique key in one batch: `None` if it has no update there, `Some(None)` if it was retracted.
-fn find<'s>(
-    batch: &'s Batch<Tick>,
-    hash: u64,
-    point: &Point<'_>,
-) -> Option<Option<(&'s [u8], &'s [u8])>> {
+/// The places of a unique key's row in one batch: `None` if it has no update there, `Some(None)` if it was retracted.
+#[inline]
+fn find(batch: &Batch<Tick>, hash: u64, point: &Point<'_>) -> Option<Option<(usize, usize)>> {
     let (keys, vals) = (&batch.storage.keys, &batch.storage.vals);
     let (range, rest) = match point.key {
         Some(end) => {
@@ -133,13 +145,12 @@ fn find<'s>(
             low = partition(low, high, before);
         }
         for v in low..high {
-            let val = vals.get_abs(v);
-            if !val.starts_with(rest) {
+            if !rest.is_empty() && !vals.get_abs(v).starts_with(rest) {
                 break;
             }
             match multiplicity(batch, v) {
                 0 => {}
-                total if total > 0 => return Some(Some((keys.index(k), val))),
+                total if total > 0 => return Some(Some((k, v))),
                 _ => gone = Some(None),
             }
         }
@@ -183,6 +194,10 @@ const RECENT: usize = usize::MAX;
 /// A row: which batch, the place of its key, the place of its value.
 type Place = (usize, usize, usize);
 
+/// The result of a point lookup. Recent updates are numbered in arrival order, so that they need not be sorted.
+#[derive(Clone, Copy)]
+pub(crate) struct Found(Place);
+
 /// One batch's part of a scan. For the recent updates, `key` and `key_end` count rows.
 #[derive(Clone, Copy)]
 struct Part {
@@ -208,6 +223,8 @@ pub struct Cursor {
     seek: Seek,
     /// The row last returned.
     at: Place,
+    /// Whether the parts after the first are in the order of their rows.
+    is_sorted: bool,
     /// The keys of the first part before this one precede all rows of the other parts.
     alone_until: usize,
     /// The number of consecutive deleted rows up to `at`, and the first of them.
@@ -228,7 +245,7 @@ impl Cursor {
     pub fn start(&mut self, snapshot: &Snapshot, key_columns: usize) {
         self.parts.clear();
         self.key_columns = key_columns;
-        (self.alone_until, self.deleted) = (0, 0);
+        (self.is_sorted, self.alone_until, self.deleted) = (false, 0, 0);
         for (at, batch) in snapshot.batches.iter().enumerate() {
             let last = (self.at.0 == at).then_some(self.at.1);
             if let Some(part) = position(batch, at, key_columns, &self.seek, last) {
@@ -280,7 +297,7 @@ impl Cursor {
         if self.deleted.is_multiple_of(LONG_RUN)
             && let Some((key, val)) = snapshot.recent.gaps.end(snapshot.row(self.at))
         {
-            self.alone_until = 0;
+            (self.is_sorted, self.alone_until) = (false, 0);
             for at in (0..self.parts.len()).rev() {
                 self.skip_to(snapshot, at, (&key, &val));
             }
@@ -331,38 +348,46 @@ impl Cursor {
 
     /// Takes the least row of all parts, and moves its part to the front.
     fn merge(&mut self, snapshot: &Snapshot) -> Option<bool> {
-        let (mut least, mut row, mut tied) = (0, snapshot.row(self.parts.first()?.place()), false);
-        for (at, part) in self.parts.iter().enumerate().skip(1) {
-            let here = snapshot.row(part.place());
-            match here.cmp(&row) {
-                Ordering::Less => (least, row, tied) = (at, here, false),
-                Ordering::Equal => tied = true,
-                Ordering::Greater => {}
-            }
+        if !std::mem::replace(&mut self.is_sorted, true) {
+            self.parts
+                .sort_unstable_by_key(|part| snapshot.row(part.place()));
         }
-        self.parts.swap(0, least);
+        let was_alone = self.sink(snapshot, 0) == 0;
         let (first, others) = self.parts.split_first()?;
+        let (row, next) = (
+            snapshot.row(first.place()),
+            snapshot.row(others.first()?.place()),
+        );
         self.at = first.place();
         self.alone_until = 0;
-        // Batches often hold long runs of keys that no other batch has. These need no comparisons.
-        if least == 0 && !tied {
-            let limit = others
-                .iter()
-                .map(|part| snapshot.row(part.place()).0)
-                .min()?;
+        let mut total = snapshot.multiplicity(self.at);
+        if row == next {
+            while let Some(tied) = self.parts.get(1).map(Part::place)
+                && snapshot.row(tied) == row
+            {
+                total += snapshot.multiplicity(tied);
+                self.step_or_remove(snapshot, 1);
+                self.sink(snapshot, 1);
+            }
+        } else if was_alone {
+            // Batches often hold long runs of keys that no other batch has. These need no comparisons.
             self.alone_until = gallop(first.key, first.key_end, |k| {
-                snapshot.row((first.batch, k, 0)).0 < limit
+                snapshot.row((first.batch, k, 0)).0 < next.0
             });
         }
-        let mut total = 0;
-        for at in (0..if tied { self.parts.len() } else { 1 }).rev() {
-            let here = self.parts.get(at)?.place();
-            if at == 0 || snapshot.row(here) == row {
-                total += snapshot.multiplicity(here);
-                self.step_or_remove(snapshot, at);
-            }
-        }
+        self.step_or_remove(snapshot, 0);
         Some(total > 0)
+    }
+
+    /// Moves a part behind the following ones that have smaller rows, and returns its position.
+    fn sink(&mut self, snapshot: &Snapshot, mut at: usize) -> usize {
+        let row = |parts: &[Part], at: usize| Some(snapshot.row(parts.get(at)?.place()));
+        let own = row(&self.parts, at);
+        while row(&self.parts, at + 1).is_some_and(|next| Some(next) < own) {
+            self.parts.swap(at, at + 1);
+            at += 1;
+        }
+        at
     }
 
     #[inline]

@@ -245,9 +245,9 @@ impl Recent {
         })
     }
 
-    /// Looks up a row. `None` means unchanged, and `Some(None)` means that no row matches anymore.
+    /// Looks up the change that inserted a row. `None` means unchanged, and `Some(None)` means that no row matches anymore.
     #[inline]
-    pub fn point(&self, hash: u64, point: &Point<'_>) -> Option<Option<(&[u8], &[u8])>> {
+    pub fn point(&self, hash: u64, point: &Point<'_>) -> Option<Option<usize>> {
         let get = |at: usize| self.changed.get(at);
         let same = |at: &usize| get(*at).is_some_and(|c| c.hash == hash);
         let mut next = *self.newest.find(hash, same)?;
@@ -257,8 +257,7 @@ impl Recent {
             let row = self.bytes_of(c);
             if row.starts_with(identity) {
                 if c.diff > 0 {
-                    let found = row.starts_with(point.prefix);
-                    return Some(found.then(|| row.split_at(c.val)));
+                    return Some(row.starts_with(point.prefix).then_some(next));
                 }
                 gone = Some(None);
             }
@@ -267,11 +266,16 @@ impl Recent {
         gone
     }
 
+    /// The key and value of a change.
+    #[inline]
+    pub fn change(&self, at: usize) -> (&[u8], &[u8]) {
+        let change = self.changed.get(at);
+        change.map_or((&[], &[]), |c| self.bytes_of(c).split_at(c.val))
+    }
+
     /// The key and value at a position in row order.
     pub fn row(&self, at: usize) -> (&[u8], &[u8]) {
-        let change = self.order().get(at);
-        let change = change.and_then(|at| self.changed.get(*at));
-        change.map_or((&[], &[]), |c| self.bytes_of(c).split_at(c.val))
+        self.change(self.order().get(at).copied().unwrap_or(NONE))
     }
 
     /// The diff at a position in row order.

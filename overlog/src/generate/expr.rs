@@ -126,13 +126,24 @@ impl Function<'_> {
 
     fn list(&mut self, items: &[Expr]) -> (String, Ty) {
         let mut out = format!("{{ let mut w = t.list({}); ", 10 * items.len() + 16);
-        for item in items {
-            let value = match item {
-                Expr::Var(v) => {
+        let items = Vec::from_iter(items.iter().map(|item| (item, self.run_of(item))));
+        // Adjacent columns of a row are copied at once.
+        for adjacent in
+            items.chunk_by(|(_, a), (_, b)| a.is_some_and(|(run, at)| *b == Some((run, at + 1))))
+        {
+            for (item, _) in adjacent {
+                if let Expr::Var(v) = item {
                     self.wants(v.0 as usize, true);
-                    format!("v{}", v.0)
                 }
-                _ => self.expr(item).0,
+            }
+            let value = match adjacent {
+                [(_, Some((run, from))), _, ..] => {
+                    let to = from + adjacent.len() - 1;
+                    format!("adjacent(s{run}, m{run}[{from}], m{run}[{to}])")
+                }
+                [(Expr::Var(v), _)] => format!("v{}", v.0),
+                [(item, _), ..] => self.expr(item).0,
+                [] => continue,
             };
             out += &format!("w.pack({value}); ");
         }

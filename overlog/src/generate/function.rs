@@ -6,6 +6,9 @@ use crate::ir::{Aggregate, Expr, RelId, RelKind, Rule, Type};
 use crate::plan::{Body, Col, Driven, EventRule, IndexId, Operand, Range, Source, Step};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A column of a row: its position, its use and its representation.
+type Column<'c> = (usize, &'c Col, Ty);
+
 /// The generator state for one rule and driving event.
 pub struct Function<'g> {
     pub plans: &'g Plans<'g>,
@@ -24,6 +27,8 @@ pub struct Function<'g> {
     asked: BTreeMap<usize, (usize, usize)>,
     /// Ints that stay packed because they are only copied from a table into a list.
     packed: BTreeSet<usize>,
+    /// The variables that were split off a row together: the number of their run, and their position in it.
+    runs: BTreeMap<usize, (usize, usize)>,
     /// The variables needed in packed form, and those needed in native form.
     wanted: (BTreeSet<usize>, BTreeSet<usize>),
 }
@@ -73,6 +78,7 @@ impl<'g> Function<'g> {
             parts: BTreeMap::new(),
             asked: BTreeMap::new(),
             packed: BTreeSet::new(),
+            runs: BTreeMap::new(),
             wanted: Default::default(),
         }
     }
@@ -151,6 +157,13 @@ impl<'g> Function<'g> {
             self.line(&format!("let l{slot} = parts::<{elements}>(v{slot});"));
         }
         self.types.insert(slot, ty);
+        self.runs.remove(&slot);
+    }
+
+    /// The run of a variable that was split off a row with its neighbors, and its position there.
+    pub fn run_of(&self, e: &Expr) -> Option<(usize, usize)> {
+        let Expr::Var(v) = e else { return None };
+        self.runs.get(&(v.0 as usize)).copied()
     }
 
     /// Opens a loop, which becomes the target of `miss`.
@@ -477,23 +490,48 @@ impl<'g> Function<'g> {
 
     /// Decodes the columns of `p`, switching from the key to the value at column `later`.
     fn take(&mut self, n: usize, types: Vec<Ty>, cols: &[Col], later: Option<usize>) {
-        for (at, (col, ty)) in cols.iter().zip(types).enumerate() {
-            if later == Some(at) {
+        let stays_packed = |(col, ty): (&Col, Ty)| match (col, ty) {
+            (Col::Bind(slot), Ty::Int) if self.packed.contains(slot) => Ty::Packed(Type::Int),
+            (Col::Skip, _) => Ty::ANY,
+            _ => ty,
+        };
+        let types = cols.iter().zip(types).map(stays_packed);
+        let columns = Vec::from_iter(
+            (0..)
+                .zip(cols)
+                .zip(types)
+                .map(|((at, col), ty)| (at, col, ty)),
+        );
+        let is_copied = |(_, col, ty): &Column<'_>| {
+            matches!((col, ty), (Col::Skip | Col::Bind(_), Ty::Packed(_)))
+        };
+        for run in columns.chunk_by(|a, b| is_copied(a) && is_copied(b) && later != Some(b.0)) {
+            if run.first().map(|(at, ..)| *at) == later {
                 self.line(&format!("p{n} = v{n}x;"));
             }
-            match col {
-                Col::Skip => self.line(&format!("take(&mut p{n});")),
-                Col::Bind(slot) if ty == Ty::Int && self.packed.contains(slot) => {
-                    let packed = Ty::Packed(Type::Int);
-                    self.set(*slot, &format!("take(&mut p{n})"), packed);
-                }
-                _ => {
+            match run {
+                [(at, col, ty)] => {
                     self.line(&format!("let c{n}_{at} = {}(&mut p{n});", ty.take()));
-                    self.bind(col, &format!("c{n}_{at}"), ty);
+                    self.bind(col, &format!("c{n}_{at}"), *ty);
                 }
+                _ => self.take_run(n, run),
             }
         }
         self.line(&format!("let _ = p{n};"));
+    }
+
+    /// Splits off adjacent columns of `p` that stay packed.
+    fn take_run(&mut self, n: usize, columns: &[Column<'_>]) {
+        let (run, count) = (self.name(), columns.len());
+        self.line(&format!(
+            "let (s{run}, m{run}) = (p{n}, take_many::<{count}>(&mut p{n}));"
+        ));
+        for (position, (_, col, ty)) in columns.iter().enumerate() {
+            if let Col::Bind(slot) = col {
+                self.set(*slot, &format!("m{run}[{position}]"), *ty);
+                self.runs.insert(*slot, (run, position));
+            }
+        }
     }
 
     fn bound(&mut self, bound: &Option<(Operand, bool)>, name: &str) -> String {
