@@ -115,6 +115,14 @@ fn items(values: &[u8]) -> Vec<&[u8]> {
     split(values).collect()
 }
 
+/// The payload is the rest of the row, so a large one is not searched for its end.
+fn reply_columns(row: &[u8]) -> Vec<&[u8]> {
+    let (conn, rest) = packed::split_first(row);
+    let (number, rest) = packed::split_first(rest);
+    let (errno, payload) = packed::split_first(rest);
+    vec![conn, number, errno, payload]
+}
+
 fn decode<T: serde::de::DeserializeOwned>(value: &[u8]) -> Result<T, BadRow> {
     from_fields(value, None).map(|(decoded,)| decoded)
 }
@@ -186,7 +194,10 @@ pub(crate) fn message_for(
 ) -> Result<FromNameNode, BadRow> {
     let inode =
         |value: &[u8]| decode(value).map(|ino| inodes.map_or(ino, |translate| translate(ino)));
-    let values = items(row.as_bytes());
+    let values = match sent {
+        Sent::Reply | Sent::ReadReply => reply_columns(row.as_bytes()),
+        _ => items(row.as_bytes()),
+    };
     let welcome = |session: u64, node: u64| FromNameNode::Welcome {
         cluster: cluster.cluster,
         session: SessionId(session),
