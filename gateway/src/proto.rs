@@ -14,5 +14,6 @@ macro_rules! messages {
 }
 
 pub mod data;
+pub mod listing;
 pub mod namenode;
 pub mod rpc;

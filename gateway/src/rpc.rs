@@ -25,6 +25,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 const CALLS: usize = 256;
 /// The largest request, in bytes.
 const REQUEST: usize = 4 << 20;
+/// Finished responses are sent together until they have this many bytes, so that the client can start on them.
+const WRITE: usize = 32 << 10;
 /// A connection is closed after this long without a request.
 const IDLE: Duration = Duration::from_secs(3600);
 /// The time for a client to accept a response.
@@ -113,7 +115,7 @@ impl Connection<'_> {
                 },
                 Some(response) = calls.next() => {
                     let mut responses: Vec<u8> = response?;
-                    while let Some(Some(response)) = calls.next().now_or_never() {
+                    while responses.len() < WRITE && let Some(Some(response)) = calls.next().now_or_never() {
                         responses.extend(response?);
                     }
                     io.timeout(SEND, output.write_all(&responses)).await.map_err(io::Error::from)??;

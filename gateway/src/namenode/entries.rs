@@ -2,11 +2,29 @@
 
 use super::call::Call;
 use crate::exception::{Result, unexpected};
-use boomfs_client::{Answer, Attr, Entry, Ino, Kind, ReadOp, errno};
+use boomfs_client::{Answer, Attr, Ino, Kind, ReadOp, errno};
 use overlog::packed::{self, LIST, LIST_END};
+use std::ops::Range;
 
 /// The size of a directory is this many bytes per entry.
 pub const ENTRY_BYTES: u64 = 32;
+
+/// Directory entries. Their names share one buffer.
+#[derive(Default)]
+pub struct Entries {
+    pub names: Vec<u8>,
+    /// The position of each name in `names`, with the attributes.
+    pub list: Vec<(Range<usize>, Attr)>,
+}
+
+impl Entries {
+    #[inline]
+    pub fn push(&mut self, name: &[u8], attr: Attr) {
+        let start = self.names.len();
+        self.names.extend_from_slice(name);
+        self.list.push((start..self.names.len(), attr));
+    }
+}
 
 /// The rest of a packed page (`overlog::packed`). Lists are entered without finding their end first.
 struct Fields<'a>(&'a [u8]);
@@ -26,9 +44,11 @@ impl<'a> Fields<'a> {
         Some(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn number<T: TryFrom<i64>>(&mut self) -> Option<T> {
-        packed::unpack_int(self.value())?.try_into().ok()
+        let number;
+        (number, self.0) = packed::split_int(self.0)?;
+        number.try_into().ok()
     }
 
     /// Names and kinds contain no zero byte, so nothing in them is escaped.
@@ -37,9 +57,9 @@ impl<'a> Fields<'a> {
     }
 
     /// The attributes that no HDFS client sees are 0.
-    fn entry(&mut self) -> Option<Entry> {
+    fn entry(&mut self) -> Option<(&'a [u8], Attr)> {
         self.take(LIST)?;
-        let name = self.text()?.to_vec();
+        let name = self.text()?;
         let mut attr = Attr {
             ino: Ino(self.number()?),
             kind: match self.text()? {
@@ -72,20 +92,21 @@ impl<'a> Fields<'a> {
         }
         self.take(LIST_END)?;
         self.take(LIST_END)?;
-        Some(Entry {
-            cookie: 0,
-            name,
-            attr,
-        })
+        Some((name, attr))
     }
 }
 
-fn decode(page: &[u8]) -> Option<Vec<Entry>> {
+fn decode(page: &[u8]) -> Option<Entries> {
     let mut page = Fields(packed::list_elements(page)?);
     // An entry rarely takes fewer bytes.
-    let mut entries = Vec::with_capacity(page.0.len() / 48);
+    let count = page.0.len() / 48;
+    let mut entries = Entries {
+        names: Vec::with_capacity(16 * count),
+        list: Vec::with_capacity(count),
+    };
     while !page.0.is_empty() {
-        entries.push(page.entry()?);
+        let (name, attr) = page.entry()?;
+        entries.push(name, attr);
     }
     Some(entries)
 }
@@ -97,7 +118,7 @@ pub async fn page(
     ino: Ino,
     after: Vec<u8>,
     limit: u32,
-) -> Result<(Vec<Entry>, bool)> {
+) -> Result<(Entries, bool)> {
     let op = ReadOp::ListPacked {
         ino,
         after: after.clone(),
@@ -107,11 +128,9 @@ pub async fn page(
         Ok(Answer::PackedNames(page)) => {
             let entries = decode(&page.0).ok_or_else(unexpected)?;
             // The client library fetches the attributes of another partition's top directory.
-            if !entries
-                .iter()
-                .any(|entry| entry.attr.kind == Kind::Dir && entry.attr.rdev != 0)
-            {
-                let is_last = entries.len() < limit as usize;
+            let is_partition = |(_, attr): &(_, Attr)| attr.kind == Kind::Dir && attr.rdev != 0;
+            if !entries.list.iter().any(is_partition) {
+                let is_last = entries.list.len() < limit as usize;
                 return Ok((entries, is_last));
             }
         }
@@ -122,5 +141,10 @@ pub async fn page(
         .context
         .reader
         .list_names(call.caller(), ino, &after, limit);
-    call.about(path, Box::pin(listed).await)
+    let (listed, is_last) = call.about(path, Box::pin(listed).await)?;
+    let mut entries = Entries::default();
+    for entry in listed {
+        entries.push(&entry.name, entry.attr);
+    }
+    Ok((entries, is_last))
 }

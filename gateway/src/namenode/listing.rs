@@ -1,15 +1,15 @@
 //! Directory listings.
 
 use super::call::Call;
-use super::entries;
-use super::status::{Owners, complete, is_incomplete};
+use super::entries::{self, Entries};
+use super::status::{Owners, complete, fill, is_incomplete};
 use crate::exception::{Exception, Result, found};
 use crate::names;
+use crate::proto::listing::Listing;
 use crate::proto::namenode::{FileStatus, GetListing};
-use boomfs_client::{At, Attr, Entry, Ino, Kind};
+use boomfs_client::{At, Attr, Ino, Kind};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use prost::Message;
-use prost::encoding::{encode_varint, encoded_len_varint};
 use std::collections::BTreeMap;
 
 /// The entries in a page, as in HDFS.
@@ -22,7 +22,7 @@ const CONCURRENT: usize = 64;
 /// A page of a directory, or the status of a file.
 #[derive(Default)]
 pub struct Page {
-    entries: Vec<Entry>,
+    entries: Entries,
     owners: Owners,
     /// The entries that needed further requests, by position.
     completed: BTreeMap<usize, FileStatus>,
@@ -46,11 +46,7 @@ impl Page {
             };
             (page.entries, page.has_more) = (entries, !is_last);
         } else {
-            page.entries.push(Entry {
-                cookie: 0,
-                name: Vec::new(),
-                attr,
-            });
+            page.entries.push(&[], attr);
         }
         page.prepare(call, dir, request.with_locations).await?;
         Ok(Some(page))
@@ -58,24 +54,26 @@ impl Page {
 
     async fn prepare(&mut self, call: &Call<'_>, dir: Ino, with_locations: bool) -> Result<()> {
         let (mut blocks, mut incomplete, mut count) = (0, Vec::new(), 0);
-        for entry in &mut self.entries {
+        let mut last_owner = None;
+        for (name, attr) in &mut self.entries.list {
+            let name = self.entries.names.get(name.clone()).unwrap_or_default();
             if blocks >= PAGE_BLOCKS {
                 self.has_more = true;
                 break;
             }
-            if entry.attr.kind == Kind::Symlink {
-                Box::pin(follow_to_file(call, dir, entry)).await?;
+            if attr.kind == Kind::Symlink {
+                Box::pin(follow_to_file(call, dir, name, attr)).await?;
             }
-            let Entry { name, attr, .. } = entry;
             if with_locations && attr.kind == Kind::File {
                 blocks += attr.size.div_ceil(attr.block_size.max(1));
             }
-            if !self.owners.has(attr) {
+            if is_new_owner(&mut last_owner, attr) && !self.owners.has(attr) {
                 self.owners.add(call, attr).await?;
             }
             if is_incomplete(attr, with_locations) {
                 let mut status = FileStatus::default();
-                self.owners.fill(&mut status, name.clone(), attr);
+                self.owners.fill(&mut status, attr);
+                fill(&mut status, name, attr);
                 incomplete.push(boomfs_io::boxed(completed(
                     call,
                     count,
@@ -86,7 +84,7 @@ impl Page {
             }
             count += 1;
         }
-        self.entries.truncate(count);
+        self.entries.list.truncate(count);
         if !incomplete.is_empty() {
             self.completed = stream::iter(incomplete)
                 .buffer_unordered(CONCURRENT)
@@ -98,14 +96,23 @@ impl Page {
 
     /// Visits the entries in order.
     pub fn for_each(self, mut visit: impl FnMut(&FileStatus)) {
-        let mut plain = FileStatus::default();
-        for (position, Entry { name, attr, .. }) in self.entries.into_iter().enumerate() {
+        let (mut plain, mut last_owner) = (FileStatus::default(), None);
+        for (position, (name, attr)) in self.entries.list.iter().enumerate() {
             visit(self.completed.get(&position).unwrap_or_else(|| {
-                self.owners.fill(&mut plain, name, &attr);
+                if is_new_owner(&mut last_owner, attr) {
+                    self.owners.fill(&mut plain, attr);
+                }
+                let name = self.entries.names.get(name.clone());
+                fill(&mut plain, name.unwrap_or_default(), attr);
                 &plain
             }));
         }
     }
+}
+
+/// Whether the owner or the group differs from the last entry's, which is rare.
+fn is_new_owner(last: &mut Option<(u32, u32)>, attr: &Attr) -> bool {
+    last.replace((attr.uid, attr.gid)) != *last
 }
 
 async fn completed(
@@ -121,11 +128,11 @@ async fn completed(
 
 /// Hadoop programs do not expect symbolic links, so one to a file is listed as that file. One to a directory must not be,
 /// or recursive commands would leave their tree.
-async fn follow_to_file(call: &Call<'_>, dir: Ino, entry: &mut Entry) -> Result<()> {
+async fn follow_to_file(call: &Call<'_>, dir: Ino, name: &[u8], attr: &mut Attr) -> Result<()> {
     call.links.note_listed_link();
     let at = At {
         base: dir,
-        path: vec![entry.name.clone()],
+        path: vec![name.to_vec()],
     };
     match call
         .context
@@ -134,45 +141,19 @@ async fn follow_to_file(call: &Call<'_>, dir: Ino, entry: &mut Entry) -> Result<
         .await
         .map_err(Exception::from)
     {
-        Ok(target) if target.kind != Kind::Dir => entry.attr = target,
+        Ok(target) if target.kind != Kind::Dir => *attr = target,
         Err(error) if error.is_standby() => return Err(error),
         _ => {}
     }
     Ok(())
 }
 
-/// The response to `getListing`, as a delimited message. Encoding it by hand saves measuring each entry at every level.
+/// The response to `getListing`, as a delimited message.
 pub async fn encoded(call: &Call<'_>, request: &GetListing) -> Result<Vec<u8>> {
-    /// The keys of field 1 as a message, which is the listing and each of its entries, and of field 2 as a number.
-    const FIRST: u8 = 1 << 3 | 2;
-    const SECOND: u8 = 2 << 3;
     let Some(page) = Page::fetch(call, request).await? else {
         return Ok(().encode_length_delimited_to_vec());
     };
-    let (has_more, mut listing) = (page.has_more, Vec::with_capacity(page.entries.len() * 96));
-    page.for_each(|status| {
-        listing.extend([FIRST, 0]);
-        let start = listing.len();
-        status.encode_raw(&mut listing);
-        let length = listing.len() - start;
-        match listing.get_mut(start - 1) {
-            Some(byte) if length < 0x80 => *byte = length as u8,
-            _ => {
-                let mut varint = Vec::new();
-                encode_varint(length as u64, &mut varint);
-                listing.splice(start - 1..start, varint);
-            }
-        }
-    });
-    // Clients only test whether any entries remain.
-    listing.extend([SECOND, has_more.into()]);
-    let (length, mut response) = (listing.len() as u64, Vec::with_capacity(listing.len() + 16));
-    encode_varint(
-        1 + encoded_len_varint(length) as u64 + length,
-        &mut response,
-    );
-    response.push(FIRST);
-    encode_varint(length, &mut response);
-    response.extend(listing);
-    Ok(response)
+    let (has_more, mut listing) = (page.has_more, Listing::new(page.entries.list.len()));
+    page.for_each(|status| listing.push(status));
+    Ok(listing.finish(has_more))
 }

@@ -8,7 +8,7 @@ use crate::names;
 use crate::proto::namenode::{
     FileStatus, Number, PathAndFlag, PathAndNumber, Permission, StatusReply, Text, kind,
 };
-use boomfs_client::{Attr, Caller, Kind, Name, Xattr};
+use boomfs_client::{Attr, Caller, Kind, Xattr};
 use std::collections::BTreeMap;
 
 /// Marks an inode with an ACL: in the flags, and for Hadoop 2 in the permission.
@@ -33,33 +33,38 @@ impl Owners {
         Ok(())
     }
 
-    /// Sets the part of a status that needs no further request, reusing its memory. Special files appear as empty files.
-    pub fn fill(&self, status: &mut FileStatus, name: Name, attr: &Attr) {
+    /// Sets the owner and the group of a status.
+    pub fn fill(&self, status: &mut FileStatus, attr: &Attr) {
         if let Some((owner, group)) = self.0.get(&(attr.uid, attr.gid)) {
             status.owner.clone_from(owner);
             status.group.clone_from(group);
         }
-        status.name = names::escape(name);
-        status.permission = Permission {
-            bits: attr.mode & MODE_BITS,
-        };
-        status.modified_ms = attr.mtime_ns.div_euclid(1_000_000);
-        status.accessed_ms = attr.atime_ns.div_euclid(1_000_000);
-        status.file_id = attr.ino.0;
-        let entries = i32::try_from(attr.size / ENTRY_BYTES).unwrap_or(i32::MAX);
-        (
-            status.kind,
-            status.length,
-            status.replication,
-            status.block_size,
-            status.children,
-        ) = match attr.kind {
-            Kind::Dir => (kind::DIRECTORY, 0, 0, 0, entries),
-            // A program that takes a link for a file must fail, instead of skipping it as empty.
-            Kind::Symlink => (kind::SYMLINK, attr.size, 0, 0, 0),
-            _ => (kind::FILE, attr.size, attr.replication, attr.block_size, 0),
-        };
     }
+}
+
+/// Sets the part of a status that needs no request, reusing its memory. Special files appear as empty files.
+pub(super) fn fill(status: &mut FileStatus, name: &[u8], attr: &Attr) {
+    name.clone_into(&mut status.name);
+    status.name = names::escape(std::mem::take(&mut status.name));
+    status.permission = Permission {
+        bits: attr.mode & MODE_BITS,
+    };
+    status.modified_ms = attr.mtime_ns.div_euclid(1_000_000);
+    status.accessed_ms = attr.atime_ns.div_euclid(1_000_000);
+    status.file_id = attr.ino.0;
+    let entries = i32::try_from(attr.size / ENTRY_BYTES).unwrap_or(i32::MAX);
+    (
+        status.kind,
+        status.length,
+        status.replication,
+        status.block_size,
+        status.children,
+    ) = match attr.kind {
+        Kind::Dir => (kind::DIRECTORY, 0, 0, 0, entries),
+        // A program that takes a link for a file must fail, instead of skipping it as empty.
+        Kind::Symlink => (kind::SYMLINK, attr.size, 0, 0, 0),
+        _ => (kind::FILE, attr.size, attr.replication, attr.block_size, 0),
+    };
 }
 
 /// Whether [`complete`] has anything to add.
@@ -101,10 +106,13 @@ pub(super) async fn complete(
 
 /// The status of the inode that a call names. Such a status has no name.
 pub async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<FileStatus> {
-    let mut owners = Owners::default();
-    owners.add(call, attr).await?;
-    let mut status = FileStatus::default();
-    owners.fill(&mut status, Name::new(), attr);
+    let accounts = &call.context.accounts;
+    let mut status = FileStatus {
+        owner: accounts.user_name(attr.uid).await?,
+        group: accounts.group_name(attr.gid).await?,
+        ..FileStatus::default()
+    };
+    fill(&mut status, &[], attr);
     if is_incomplete(attr, with_locations) {
         Box::pin(complete(call, &mut status, attr, with_locations)).await?;
     }
