@@ -271,21 +271,21 @@ impl Default for Key {
 
 impl Key {
     #[inline]
-    pub fn with(mut self, value: impl Pack) -> Key {
+    pub fn with(&mut self, value: impl Pack) -> &mut Key {
         value.pack(|bytes| self.put(bytes));
         self
     }
 
     /// Marks the end of the unique prefix.
     #[inline]
-    pub fn identity(mut self) -> Key {
+    pub fn identity(&mut self) -> &mut Key {
         self.identity = self.bytes().len();
         self
     }
 
     /// Marks the end of the arrangement's key.
     #[inline]
-    pub fn key(mut self) -> Key {
+    pub fn key(&mut self) -> &mut Key {
         self.key = self.bytes().len();
         self
     }

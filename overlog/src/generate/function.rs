@@ -443,7 +443,7 @@ impl<'g> Function<'g> {
         }
         let (n, keys) = (self.name(), def.key_columns);
         let width = prefix.len();
-        let mut key = "Key::default()".to_string();
+        let mut key = String::new();
         for at in 0..=width {
             if one && at == keys {
                 key += ".key()";
@@ -455,7 +455,7 @@ impl<'g> Function<'g> {
                 key += &format!(".with({})", self.operand(operand).0);
             }
         }
-        self.line(&format!("let k{n} = {key};"));
+        self.key(&format!("k{n}"), &key);
         if one {
             let id = index.0;
             self.enter(n, &format!("for (k{n}x, v{n}x) in t.point({id}, &k{n})"));
@@ -534,12 +534,20 @@ impl<'g> Function<'g> {
         }
     }
 
+    /// Declares a key. It is built in place, because each move would copy it.
+    fn key(&mut self, name: &str, calls: &str) {
+        self.line(&format!("let mut {name} = Key::default();"));
+        if !calls.is_empty() {
+            self.line(&format!("{name}{calls};"));
+        }
+    }
+
     fn bound(&mut self, bound: &Option<(Operand, bool)>, name: &str) -> String {
         let Some((operand, excluded)) = bound else {
             return "None".to_string();
         };
         let value = self.operand(operand).0;
-        self.line(&format!("let {name} = Key::default().with({value});"));
+        self.key(name, &format!(".with({value})"));
         format!("Some(({name}.bytes(), {excluded}))")
     }
 
