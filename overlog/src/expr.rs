@@ -3,11 +3,17 @@
 use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, call};
 use crate::ir::{BinaryOp, Expr, UnaryOp, VarId};
 use crate::value::{Value, abbreviated};
+use std::borrow::Cow;
 
 /// Where the values of variables come from.
 pub trait Env {
     /// The value of a variable, if it has one.
     fn get(&self, v: VarId) -> Option<Value>;
+
+    /// The value of a variable, if it is available without a copy.
+    fn stored(&self, _: VarId) -> Option<&Value> {
+        None
+    }
 }
 
 impl Env for Vec<Option<Value>> {
@@ -25,44 +31,62 @@ impl Env for NoVars {
     }
 }
 
+/// The value of a constant, a stored variable or an element of one.
+pub fn stored<'a>(e: &'a Expr, env: &'a dyn Env) -> Option<&'a Value> {
+    match e {
+        Expr::Const(constant) => Some(constant.value()),
+        Expr::Var(var) => env.stored(*var),
+        Expr::Index(list, at) => {
+            let at = usize::try_from(stored(at, env)?.as_int()?).ok()?;
+            stored(list, env)?.as_list()?.get(at)
+        }
+        _ => None,
+    }
+}
+
 /// The value of an expression.
 ///
 /// # Errors
 /// A variable without a value, operands of the wrong type, overflow, division by zero, an index outside
 /// its list, or whatever a function reports.
 pub fn eval(e: &Expr, env: &dyn Env, functions: &[Function]) -> Result<Value, EvalError> {
+    // Copying a string or list takes two atomic operations, which cost more than most operators.
+    let operand = |e| match stored(e, env) {
+        Some(value) => Ok(Cow::Borrowed(value)),
+        None => eval(e, env, functions).map(Cow::Owned),
+    };
     match e {
         Expr::Const(c) => Ok(c.value().clone()),
         Expr::Var(v) => env
             .get(*v)
             .ok_or_else(|| EvalError("a variable is not bound".to_owned())),
-        Expr::Unary(op, x) => unary(*op, &eval(x, env, functions)?),
+        Expr::Unary(op, x) => unary(*op, &*operand(x)?),
         Expr::Binary(op @ (BinaryOp::And | BinaryOp::Or), x, y) => {
-            let left = truth(&eval(x, env, functions)?)?;
+            let left = truth(&*operand(x)?)?;
             if left == (*op == BinaryOp::Or) {
                 return Ok(Value::Bool(left));
             }
-            truth(&eval(y, env, functions)?).map(Value::Bool)
+            truth(&*operand(y)?).map(Value::Bool)
         }
-        Expr::Binary(op, x, y) => binary(*op, &eval(x, env, functions)?, &eval(y, env, functions)?),
+        Expr::Binary(op, x, y) => binary(*op, &*operand(x)?, &*operand(y)?),
         Expr::Cond(c, yes, no) => {
-            let branch = if truth(&eval(c, env, functions)?)? {
-                yes
-            } else {
-                no
-            };
+            let branch = if truth(&*operand(c)?)? { yes } else { no };
             eval(branch, env, functions)
         }
+        Expr::List(items) if items.is_empty() => Ok(Value::List(Default::default())),
         Expr::List(items) => {
             let items: Result<Vec<Value>, EvalError> =
                 items.iter().map(|x| eval(x, env, functions)).collect();
             Ok(Value::list(items?))
         }
-        Expr::Index(list, at) => index(&eval(list, env, functions)?, &eval(at, env, functions)?),
+        Expr::Index(list, at) => index(&*operand(list)?, &*operand(at)?),
         Expr::Call(id, args) => {
             let function = functions
                 .get(id.0 as usize)
                 .ok_or_else(|| EvalError("unknown function".to_owned()))?;
+            if let [only] = args.as_slice() {
+                return call(function, std::slice::from_ref(&*operand(only)?));
+            }
             let args: Result<Vec<Value>, EvalError> =
                 args.iter().map(|x| eval(x, env, functions)).collect();
             call(function, &args?)

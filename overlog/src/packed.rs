@@ -11,6 +11,7 @@
 //! | list | `40`, the elements, `00` |
 
 use crate::value::{Type, Value};
+use std::borrow::Cow;
 use std::fmt;
 
 /// The tag that ends a list.
@@ -126,6 +127,11 @@ pub(crate) fn int_bytes(i: i64) -> ([u8; 9], usize) {
         *rest = shifted.to_be_bytes();
     }
     (out, n + 1)
+}
+
+/// Appends an address.
+pub fn pack_addr(addr: &[u8], out: &mut Vec<u8>) {
+    pack_text(ADDR, addr, out);
 }
 
 /// Starts a list; pack its elements and then call [`end_list`].
@@ -305,7 +311,7 @@ pub fn list_elements(value: &[u8]) -> Option<&[u8]> {
 /// Decodes one packed string, bytes or addr. Returns `None` for other types.
 pub fn unpack_bytes(value: &[u8]) -> Option<Vec<u8>> {
     let (tag, body) = value.split_first()?;
-    matches!(*tag, STR | BYTES | ADDR).then(|| unpack_text(body))
+    matches!(*tag, STR | BYTES | ADDR).then(|| unpack_text(body).into_owned())
 }
 
 /// The nesting limit for decoded lists.
@@ -369,10 +375,10 @@ fn pass(bytes: &[u8], depth: usize) -> Option<&[u8]> {
     }
 }
 
-fn unpack_text(body: &[u8]) -> Vec<u8> {
+fn unpack_text(body: &[u8]) -> Cow<'_, [u8]> {
     let body = body.get(..body.len().saturating_sub(2)).unwrap_or_default();
     if find_zero(body).is_none() {
-        return body.to_vec();
+        return body.into();
     }
     let mut out = Vec::with_capacity(body.len());
     let mut escaped = false;
@@ -382,7 +388,7 @@ fn unpack_text(body: &[u8]) -> Vec<u8> {
         }
         escaped = b == 0 && !escaped;
     }
-    out
+    out.into()
 }
 
 /// Decodes all values.

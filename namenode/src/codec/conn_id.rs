@@ -1,6 +1,7 @@
 //! Connection IDs, which are addresses in the rules.
 
 use std::fmt;
+use std::io::Write;
 
 /// A connection ID. The rules see it as `c` followed by the number in hexadecimal. It is logged with commands, so it
 /// must be unique across NameNodes and restarts.
@@ -10,6 +11,15 @@ pub struct ConnId(pub u64);
 impl ConnId {
     /// The ID for the server's own requests.
     pub const SHELL: ConnId = ConnId(0);
+
+    /// The connection's address, written to `buffer`.
+    pub(super) fn addr(self, buffer: &mut [u8; 17]) -> &[u8] {
+        let mut free = buffer.as_mut_slice();
+        // The buffer holds the longest address.
+        let _ = write!(free, "{self}");
+        let unused = free.len();
+        buffer.split_at(buffer.len() - unused).0
+    }
 
     /// The connection that an address names.
     pub fn parse(addr: &[u8]) -> Option<ConnId> {
@@ -24,5 +34,16 @@ impl ConnId {
 impl fmt::Display for ConnId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{:x}", self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConnId;
+
+    #[test]
+    fn the_shortest_and_the_longest_address_are_complete() {
+        assert_eq!(ConnId::SHELL.addr(&mut [0; 17]), b"c0");
+        assert_eq!(ConnId(u64::MAX).addr(&mut [0; 17]), b"cffffffffffffffff");
     }
 }

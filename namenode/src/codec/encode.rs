@@ -22,6 +22,16 @@ pub(super) fn word(name: &str) -> String {
     word
 }
 
+/// The name of the variant that the rules call `word`.
+pub(super) fn variant_name(word: &str) -> String {
+    let mut name = String::new();
+    for mut part in word.split('_').map(str::chars) {
+        name.extend(part.next().map(|first| first.to_ascii_uppercase()));
+        name.extend(part);
+    }
+    name
+}
+
 /// Two inode kinds are stored under shorter names.
 pub(super) fn short_name(variant: &str) -> &str {
     match variant {

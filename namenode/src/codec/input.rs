@@ -249,7 +249,7 @@ pub fn configure(
         .uint(block_size)
         .uint(nonce)
         .text(host.as_bytes())
-        .addr(&peer_addr(nonce));
+        .addr(peer_addr(nonce));
     p.row()
 }
 

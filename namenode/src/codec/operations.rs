@@ -1,12 +1,12 @@
 //! Applies the operation declarations of the rule files (`rules/operation.olg`) to wire requests.
 
-use super::encode::{Encoder, InodeMap, word};
+use super::encode::{Encoder, InodeMap, variant_name, word};
 use super::errno;
 use super::error::RulesMismatch;
 use super::packer::{Packer, out_of_range};
 use boomfs_wire::{Failure, Op, ReadOp};
 use overlog::ast::Item;
-use overlog::expr::{Env, NoVars, eval};
+use overlog::expr::{Env, NoVars, eval, stored};
 use overlog::functions::Function;
 use overlog::ir::{Expr, HeadArg, Rule, Type, VarId};
 use overlog::{CompileOptions, Value, compile};
@@ -61,7 +61,7 @@ impl Declaration {
 
 /// The declarations of the built-in rules.
 pub struct Operations {
-    /// By the name of the wire variant, in snake case.
+    /// By the name of the wire variant.
     declarations: HashMap<String, Declaration>,
     functions: Vec<Function>,
 }
@@ -115,7 +115,7 @@ impl Operations {
             let malformed =
                 || RulesMismatch(format!("{} must be operation(..) with {{ .. }}", rule.name));
             let declaration = Declaration::new(rule, fields).ok_or_else(malformed)?;
-            declarations.insert(name.to_owned(), declaration);
+            declarations.insert(variant_name(name), declaration);
         }
         let functions = program.functions;
         Ok(Operations {
@@ -148,7 +148,12 @@ pub(crate) struct Call {
 
 impl Env for Call {
     fn get(&self, var: VarId) -> Option<Value> {
-        self.stored(&Expr::Var(var)).cloned()
+        self.stored(var).cloned()
+    }
+
+    fn stored(&self, var: VarId) -> Option<&Value> {
+        let position = self.declaration.variables.as_slice().get(var.0 as usize)?;
+        self.parameters.get((*position)?)
     }
 }
 
@@ -180,11 +185,11 @@ impl Call {
     }
 
     fn bind(mut wire: Encoder<'_>, restricted: bool) -> Result<Call, Failure> {
-        let (all, name) = (Operations::get().map_err(internal)?, word(wire.variant));
-        let Some(declaration) = all.declarations.get(&name) else {
+        let (all, variant) = (Operations::get().map_err(internal)?, wire.variant);
+        let Some(declaration) = all.declarations.get(variant) else {
             return Err(errno::failure(
                 errno::EOPNOTSUPP,
-                format!("operation {name} is not supported"),
+                format!("operation {} is not supported", word(variant)),
             ));
         };
         let target = wire.first_at.or(wire.first_ino);
@@ -202,7 +207,8 @@ impl Call {
             || !declared.zip(&wire.values).all(|((_, ty), v)| ty.admits(v))
         {
             return Err(internal(format!(
-                "record {name}_args must match the fields {:?} in name, order and type",
+                "record {}_args must match the fields {:?} in name, order and type",
+                word(variant),
                 wire.fields
             )));
         }
@@ -216,29 +222,13 @@ impl Call {
         })
     }
 
-    /// The value of a constant, parameter or field. Most of a declaration is these, and they need no copy.
-    fn stored<'a>(&'a self, expr: &'a Expr) -> Option<&'a Value> {
-        match expr {
-            Expr::Const(constant) => Some(constant.value()),
-            Expr::Var(var) => {
-                let position = self.declaration.variables.as_slice().get(var.0 as usize)?;
-                self.parameters.get((*position)?)
-            }
-            Expr::Index(list, at) => {
-                let at = usize::try_from(self.stored(at)?.as_int()?).ok()?;
-                self.stored(list)?.as_list()?.get(at)
-            }
-            _ => None,
-        }
-    }
-
     fn eval(&self, expr: &Expr) -> Result<Value, Failure> {
         eval(expr, self, self.functions).map_err(|error| internal(error.0))
     }
 
     /// Appends the value of an expression without building its lists.
     fn append(&self, expr: &Expr, row: &mut Packer) -> Result<(), Failure> {
-        match (expr, self.stored(expr)) {
+        match (expr, stored(expr, self)) {
             (_, Some(value)) => row.values(std::slice::from_ref(value)),
             (Expr::List(items), None) => {
                 row.open();

@@ -75,11 +75,13 @@ impl Packer {
     }
 
     pub fn conn(&mut self, conn: ConnId) -> &mut Packer {
-        self.addr(&conn.to_string())
+        self.addr(conn.addr(&mut Default::default()))
     }
 
-    pub fn addr(&mut self, addr: &str) -> &mut Packer {
-        self.values(&[Value::addr(addr)])
+    pub fn addr(&mut self, addr: impl AsRef<[u8]>) -> &mut Packer {
+        self.value();
+        packed::pack_addr(addr.as_ref(), &mut self.bytes);
+        self
     }
 
     pub fn open(&mut self) -> &mut Packer {
