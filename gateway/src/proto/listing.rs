@@ -14,14 +14,16 @@ const fn delimited(tag: u8) -> u8 {
 
 /// The largest entry whose length takes one byte.
 const SHORT: usize = 0x7f;
+/// The bytes that are zeroed at a time, for short entries to be written in place.
+const GROWTH: usize = 1024;
 
 /// An entry of at most [`SHORT`] bytes. Its methods return `None` if it is larger.
-struct ShortEntry {
-    bytes: [u8; SHORT],
+struct ShortEntry<'a> {
+    bytes: &'a mut [u8; SHORT],
     length: usize,
 }
 
-impl ShortEntry {
+impl ShortEntry<'_> {
     #[inline(always)]
     fn byte(&mut self, byte: u8) -> Option<()> {
         *self.bytes.get_mut(self.length)? = byte;
@@ -49,8 +51,8 @@ impl ShortEntry {
         Some(())
     }
 
-    /// Also returns `None` for a status with optional fields.
-    fn encode(&mut self, status: &FileStatus) -> Option<&[u8]> {
+    /// Returns the length, or `None` also for a status with optional fields.
+    fn encode(mut self, status: &FileStatus) -> Option<usize> {
         let FileStatus {
             kind,
             name,
@@ -73,7 +75,6 @@ impl ShortEntry {
             return None;
         };
         let bits = permission.bits.into();
-        self.length = 0;
         self.varint(number(1), *kind as u64)?;
         self.text(delimited(2), name)?;
         self.varint(number(3), *length)?;
@@ -87,41 +88,54 @@ impl ShortEntry {
         self.varint(number(11), *block_size)?;
         self.varint(number(13), *file_id)?;
         self.varint(number(14), *children as u64)?;
-        self.bytes.get(..self.length)
+        Some(self.length)
     }
 }
 
 /// A response that is being encoded.
 pub struct Listing {
+    /// The entries, and then zeros or the remains of an entry that turned out to be long.
     entries: Vec<u8>,
-    entry: ShortEntry,
+    length: usize,
 }
 
 impl Listing {
     /// `entries` is the expected number.
     pub fn new(entries: usize) -> Listing {
         Listing {
-            entries: Vec::with_capacity(entries * 96),
-            entry: ShortEntry {
-                bytes: [0; SHORT],
-                length: 0,
-            },
+            entries: Vec::with_capacity(entries * 96 + GROWTH),
+            length: 0,
         }
     }
 
+    fn push_short(&mut self, status: &FileStatus) -> Option<()> {
+        if self.entries.len() < self.length + 2 + SHORT {
+            self.entries.resize(self.length + GROWTH, 0);
+        }
+        let (header, free) = self
+            .entries
+            .get_mut(self.length..)?
+            .split_first_chunk_mut()?;
+        let bytes = free.first_chunk_mut()?;
+        let length = ShortEntry { bytes, length: 0 }.encode(status)?;
+        *header = [delimited(1), length as u8];
+        self.length += 2 + length;
+        Some(())
+    }
+
     pub fn push(&mut self, status: &FileStatus) {
-        if let Some(entry) = self.entry.encode(status) {
-            self.entries.extend([delimited(1), entry.len() as u8]);
-            self.entries.extend_from_slice(entry);
-        } else {
+        if self.push_short(status).is_none() {
+            self.entries.truncate(self.length);
             self.entries.push(delimited(1));
             encode_varint(status.encoded_len() as u64, &mut self.entries);
             status.encode_raw(&mut self.entries);
+            self.length = self.entries.len();
         }
     }
 
     /// The response as a delimited message.
     pub fn finish(mut self, has_more: bool) -> Vec<u8> {
+        self.entries.truncate(self.length);
         // The field is a count, but clients only test whether any entries remain.
         self.entries.extend([number(2), has_more.into()]);
         let (length, mut header) = (self.entries.len() as u64, Vec::new());
