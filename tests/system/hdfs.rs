@@ -180,6 +180,25 @@ fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
 }
 
 #[test]
+fn a_listing_shows_the_owner_and_group_of_each_entry() -> Result<()> {
+    with_gateway(async |env, up, addr| {
+        // Neighbors differ in their owner, their group, both or neither. The long name takes another encoder.
+        let script =
+            "touch a b c d e f c$(printf %0200d 0); chown nobody b c* e; chgrp daemon c* d e
+            stat -c '/%n %U %G' *";
+        let mut expected = Vec::from_iter(env.sh(&up.mount, script)?.lines().map(str::to_owned));
+        expected.sort();
+        let listed = client(addr, "root")?.list_status("/", false).await?;
+        let listed = listed
+            .iter()
+            .map(|status| format!("{} {} {}", status.path, status.owner, status.group));
+        let listed = Vec::from_iter(listed);
+        ensure!(listed.len() == 7 && listed == expected, "{listed:?}");
+        Ok(())
+    })
+}
+
+#[test]
 fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
     with_gateway(async |env, up, addr| {
         let (root, nobody) = (client(addr, "root")?, client(addr, "nobody")?);
