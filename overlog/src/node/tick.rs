@@ -156,6 +156,13 @@ impl Node {
         self.diverged = diverged;
     }
 
+    /// A change event causes no tick while each rule that reads it lacks the rows of a table.
+    fn has_reader(&self, edge: RelId) -> bool {
+        let flows = self.state.flows();
+        let mut readers = self.schedule.edge_tables.get(&edge).into_iter().flatten();
+        readers.any(|tables| !flows.any_is_empty(tables))
+    }
+
     /// Applies a tick's table changes and derives the next tick's change events.
     pub(super) fn change_tables(
         &mut self,
@@ -201,7 +208,7 @@ impl Node {
                 done,
             );
             for (edge, insert) in self.schedule.edges.get(rel).into_iter().flatten() {
-                if insert == inserted {
+                if insert == inserted && self.has_reader(*edge) {
                     done.next.entry(*edge).or_default().insert(row.clone());
                 }
             }

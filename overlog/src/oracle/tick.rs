@@ -9,7 +9,7 @@ use super::{Events, Node, State, TickOutput, limits};
 use crate::api::{Message, RunError, Time};
 use crate::ir::{Action, RelId, RelKind, Rule, Term};
 use crate::packed::Row;
-use crate::semantics::Component;
+use crate::semantics::{Component, reads};
 use crate::value::Value;
 use std::collections::BTreeSet;
 
@@ -238,7 +238,7 @@ impl Node {
             let (old, new) = (&rel(&state.before, *of).rows, &rel(&state.world, *of).rows);
             let (from, without) = if *insert { (new, old) } else { (old, new) };
             let rows: BTreeSet<Tuple> = from.difference(without).cloned().collect();
-            if !rows.is_empty() {
+            if !rows.is_empty() && self.has_reader(&state.world, *id) {
                 done.next.insert(*id, rows);
             }
         }
@@ -246,6 +246,18 @@ impl Node {
         state.before = state.world.clone();
         self.report(done);
         Ok(())
+    }
+
+    /// Whether a rule that reads a change event has rows in all the tables that it joins.
+    fn has_reader(&self, world: &World, edge: RelId) -> bool {
+        let lacks_rows = |term: &Term| {
+            matches!(term, Term::Atom(atom)
+                if self.program.relation(atom.rel).is_table() && rel(world, atom.rel).rows.is_empty())
+        };
+        let rules = self.program.rules.iter();
+        rules
+            .filter(|rule| reads(&rule.body).into_iter().any(|(id, _)| id == edge))
+            .any(|rule| !rule.body.iter().any(lacks_rows))
     }
 
     pub(super) fn change_tables(

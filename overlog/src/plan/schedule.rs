@@ -7,7 +7,7 @@ use crate::plan::joins::join_needs;
 use crate::plan::operands::bound_columns;
 use crate::plan::order::{self, order_terms};
 use crate::plan::triggers::Triggers;
-use crate::plan::{EventRule, Indexes, Planner, Strata, graph, lag};
+use crate::plan::{EventRule, Indexes, Planner, Strata, graph, guards, lag};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.
@@ -23,6 +23,8 @@ pub struct Schedule {
     pub noted: BTreeMap<RelId, Vec<usize>>,
     /// For each table or view, the change events that rules read, and whether each reports insertions.
     pub edges: BTreeMap<RelId, Vec<(RelId, bool)>>,
+    /// For each of those events, the tables that each of its readers needs rows of.
+    pub edge_tables: BTreeMap<RelId, BTreeSet<Vec<RelId>>>,
     /// Kept views that are invariants.
     pub invariants: Vec<(RelId, String)>,
     /// Set only if a rule reads this event.
@@ -81,6 +83,7 @@ impl Schedule {
             event_indexes,
             noted,
             edges: edges(program, &read),
+            edge_tables: edge_tables(program),
             invariants: invariants(program),
             sys_error: sys("sys_error"),
             sys_conflict: sys("sys_conflict"),
@@ -121,6 +124,20 @@ fn edges(program: &Program, read: &BTreeSet<RelId>) -> BTreeMap<RelId, Vec<(RelI
         }
     }
     edges
+}
+
+fn edge_tables(program: &Program) -> BTreeMap<RelId, BTreeSet<Vec<RelId>>> {
+    let mut all: BTreeMap<RelId, BTreeSet<Vec<RelId>>> = BTreeMap::new();
+    for rule in &program.rules {
+        let mut read = BTreeSet::new();
+        graph::reads(&rule.body, &mut read);
+        read.retain(|rel| matches!(program.relation(*rel).kind, RelKind::Edge { .. }));
+        for edge in read {
+            let tables = guards::tables(program, rule);
+            all.entry(edge).or_default().insert(tables);
+        }
+    }
+    all
 }
 
 fn invariants(program: &Program) -> Vec<(RelId, String)> {

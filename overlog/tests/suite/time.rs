@@ -19,6 +19,7 @@ on_all_engines!(
     an_edge_rule_fires_once_for_several_reasons,
     a_replaced_row_gives_both_edges_and_an_equal_one_neither,
     edges_work_on_views,
+    an_edge_causes_no_tick_while_its_rule_lacks_a_table,
     a_row_inserted_and_deleted_in_one_tick_gives_no_edge,
     equal_events_in_one_tick_are_deduplicated,
     a_lagging_view_is_current_when_read,
@@ -135,6 +136,17 @@ fn a_derived_event_holds_in_the_same_tick<S: Subject>() {
     assert_eq!((n.seen("b"), n.last.ticks), (vec!["2".to_owned()], 1));
     n.run(NO_INPUT);
     assert!(n.seen("b").is_empty());
+}
+
+fn an_edge_causes_no_tick_while_its_rule_lacks_a_table<S: Subject>() {
+    let mut n = Host::<S>::new(
+        "event a(X: int); event enable(X: int); event b(X: int); table t(X: int); table on(X: int);
+         t(X) :- a(X); on(X) :- enable(X); b(X) :- t#insert(X), on(_);",
+    );
+    n.run(&[("a", row![1])]);
+    assert_eq!((n.seen("b").len(), n.last.ticks), (0, 1));
+    n.run(&[("a", row![2]), ("enable", row![0])]);
+    assert_eq!((n.seen("b"), n.last.ticks), (vec!["2".to_owned()], 2));
 }
 
 fn an_event_derived_with_next_holds_in_the_next_tick<S: Subject>() {
