@@ -541,6 +541,7 @@ impl Orders {
         let foreign = match &order {
             Order::Copy { block, .. } => Some(*block).filter(is_foreign),
             Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
+            Order::Fence { blocks } => blocks.iter().map(|(block, ..)| *block).find(is_foreign),
         };
         if let Some(block) = foreign {
             return tracing::error!(
@@ -569,6 +570,23 @@ impl Orders {
                 let done = detached(async move { store.delete(&blocks).await }).await;
                 if let Err(e) = done {
                     tracing::warn!("cannot delete replicas: {e}");
+                }
+            }
+            Order::Fence { blocks } => {
+                // Concurrently, so that the replicas share a sync of the journal.
+                for (block, generation, least, length) in blocks {
+                    let context = Arc::clone(&self.context);
+                    boomfs_io::spawn(async move {
+                        match context
+                            .store
+                            .fence(block, generation, (least, length))
+                            .await
+                        {
+                            Ok(Some(info)) => drop(context.reporter.changed_now(info)),
+                            Ok(None) => {}
+                            Err(e) => tracing::warn!("cannot fence block {block}: {e}"),
+                        }
+                    });
                 }
             }
         }

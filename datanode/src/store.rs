@@ -269,6 +269,20 @@ impl Store {
         Ok(Writer { replica, token })
     }
 
+    /// Ends a replica's pipeline as a new writer would, and syncs the replica.
+    pub async fn fence(
+        &self,
+        block: BlockId,
+        generation: Generation,
+        existing: (Generation, u64),
+    ) -> Res<Option<boomfs_wire::ReplicaInfo>> {
+        let block_size = self.get(block)?.layout.block_size;
+        let opened = self.open_block(block, generation, Some(existing), block_size);
+        let replica = opened.await?.replica;
+        replica.sync().await?;
+        Ok(replica.info())
+    }
+
     /// Creates an empty replica. Its name and header need not be durable until its first sync.
     async fn make(&self, block: BlockId, generation: Generation, block_size: u64) -> Res<Replica> {
         let header = new_header(block, generation, block_size)?;

@@ -6,6 +6,7 @@ mod directories;
 mod functions;
 mod glob;
 mod lint;
+mod past;
 mod paths;
 mod regexes;
 
@@ -48,6 +49,12 @@ pub fn check(
     }
     if running.find("trashed").is_some() {
         sources.push(("queries/trash.olg", include_str!("queries/trash.olg")));
+    }
+    if past::may_be_used_by(text) && running.find("past_inode").is_some() {
+        sources.push((
+            "queries/snapshots.olg",
+            include_str!("queries/snapshots.olg"),
+        ));
     }
     sources.extend(more);
     // A query's own function hides one of the host's, which may be newer than the query.
@@ -134,6 +141,7 @@ pub fn prepare(
         let Relation { name, span, .. } = program.relation(rel);
         if catalog.is_host(span) && program.rules.iter().all(|rule| rule.head.rel != rel) {
             let rows = match name.as_str() {
+                "requested_comparison" | "requested_snapshot" => Some(Vec::new()),
                 "sys_memory" => Some(memory(node)),
                 DataflowStatistics::RELATION => {
                     Some(node.dataflow_statistics().iter().map(|d| d.row()).collect())
@@ -148,6 +156,7 @@ pub fn prepare(
         }
     }
     Arc::make_mut(&mut prepared.program).facts.extend(facts);
+    past::select_snapshots(&mut prepared)?;
     read_current_attributes(&mut prepared);
     Ok(prepared)
 }

@@ -54,6 +54,11 @@ impl Ino {
     /// The root directory.
     pub const ROOT: Ino = Ino(1);
 
+    /// Whether the inode is in a snapshot. Meaningless for the numbers that a restricted certificate is shown.
+    pub fn is_in_snapshot(self) -> bool {
+        (self.0 >> 49) & 15 == 1
+    }
+
     /// The partition that assigned the number. It also serves the inode, unless that is the root of another partition.
     pub fn partition(self) -> u32 {
         partition_of(self.0)

@@ -20,7 +20,7 @@ pub use answer::{Answer, DelegatedPage, Failure};
 pub use block::{CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
-pub use command::{MAX_EXPECTED_NAMES, Op};
+pub use command::{CLONE_STEP, MAX_EXPECTED_NAMES, Op};
 pub use datanode::{
     FileRange, FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock,
     PacketRange, Seek, ToDataNode,

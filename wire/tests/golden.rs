@@ -36,6 +36,8 @@ mod queries;
 mod replication;
 #[path = "golden/replies.rs"]
 mod replies;
+#[path = "golden/snapshots.rs"]
+mod snapshots;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, b| {
@@ -696,6 +698,7 @@ fn bytes_of_every_message() {
     members::messages(&mut book);
     observers::messages(&mut book);
     gateways_level2::messages(&mut book);
+    snapshots::messages(&mut book);
     let text = book
         .lines
         .iter()

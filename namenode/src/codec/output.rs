@@ -46,6 +46,8 @@ pub enum Sent {
     OrderCopy,
     /// Delete replicas.
     OrderDelete,
+    /// End the pipelines of replicas.
+    OrderFence,
     /// The partitions that a DataNode is to serve.
     Partitions,
     /// Delete the replicas of a removed partition.
@@ -84,6 +86,7 @@ impl Outputs {
         // A server can run other rules than the filesystem's.
         let optional = [
             ("tell_partitions", 3, Sent::Partitions),
+            ("order_fence", 2, Sent::OrderFence),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
         ];
@@ -254,6 +257,9 @@ pub(crate) fn message_for(
         (Sent::OrderDelete, [_, blocks]) => order(Order::Delete {
             blocks: decode(blocks)?,
         }),
+        (Sent::OrderFence, [_, blocks]) => order(Order::Fence {
+            blocks: decode(blocks)?,
+        }),
         (Sent::Partitions, [_, version, partitions]) => FromNameNode::Partitions {
             version: decode(version)?,
             partitions: decode(partitions)?,
@@ -288,9 +294,11 @@ fn result(errno: &[u8], payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<
 
 fn failure(name: &[u8], message: String) -> Failure {
     let name = &packed::unpack_bytes(name).unwrap_or_default();
-    // The rules have no word EREMOTE, which would capture a variable of that name in queries.
+    // The rules have no words EREMOTE and EROFS, which would capture variables of those names in queries.
     let name = if name == b"remote" {
         b"EREMOTE"
+    } else if name == b"read_only" {
+        b"EROFS".as_slice()
     } else {
         name.as_slice()
     };

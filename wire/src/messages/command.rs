@@ -632,7 +632,84 @@ pub enum Op {
         /// The count that the gateway has seen. Nothing happens if it has changed since.
         rewrites: u64,
     },
+    /// Takes a snapshot of a directory. Answer: [`Answer::Target`], with its name.
+    CreateSnapshot {
+        /// The directory.
+        dir: Ino,
+        /// The name, or none for the time.
+        name: Name,
+        /// Fail unless [`Op::AllowSnapshots`] has been used, even for root.
+        if_allowed: bool,
+    },
+    /// Deletes a snapshot. Answer: [`Answer::Done`].
+    DeleteSnapshot {
+        /// The directory.
+        dir: Ino,
+        /// The snapshot.
+        name: Name,
+    },
+    /// Renames a snapshot. Answer: [`Answer::Done`].
+    RenameSnapshot {
+        /// The directory.
+        dir: Ino,
+        /// The snapshot.
+        name: Name,
+        /// Its new name.
+        new_name: Name,
+    },
+    /// Lets the owner of a directory manage its snapshots through a gateway. Answer: [`Answer::Done`].
+    AllowSnapshots {
+        /// The directory.
+        dir: Ino,
+        /// False withdraws the permit.
+        allowed: bool,
+    },
+    /// Sets a schedule of snapshots. Answer: [`Answer::Done`].
+    ScheduleSnapshots {
+        /// The directory.
+        dir: Ino,
+        /// The schedule, which also starts the names of its snapshots.
+        name: Name,
+        /// The time between snapshots.
+        interval_ns: u64,
+        /// How many are kept; 0 removes the schedule.
+        keep: u32,
+    },
+    /// Allocates a block for the copy of a shared block. Answer: [`Answer::Block`].
+    UnshareBlock {
+        /// The file, whose lease the session holds.
+        ino: Ino,
+        /// The shared block.
+        original: BlockId,
+        /// DataNodes that must not get the copy.
+        exclude: Vec<NodeId>,
+        /// Use the DataNodes of the original.
+        local: bool,
+    },
+    /// Puts a complete and synced copy in the place of its original. Answer: [`Answer::Done`].
+    ReplaceBlock {
+        /// The file, whose lease the session holds.
+        ino: Ino,
+        /// The copy.
+        block: BlockId,
+        /// Its length, bytes.
+        length: u64,
+    },
+    /// Makes [`CLONE_STEP`] blocks of a file those of another. Answer: [`Answer::Attr`] of the source.
+    CloneBlocks {
+        /// The file to change.
+        ino: Ino,
+        /// A file of the same partition and block size, which may be in a snapshot.
+        source: Ino,
+        /// The source's [`Attr::contents`](super::Attr::contents) as of the first step, which ignores it.
+        contents: u64,
+        /// The position of the first block.
+        first: u64,
+    },
 }
+
+/// The blocks that one [`Op::CloneBlocks`] covers.
+pub const CLONE_STEP: u64 = 1024;
 
 /// The most path components in an [`Op::IfPaths`].
 pub const MAX_EXPECTED_NAMES: usize = 512;

@@ -490,6 +490,11 @@ pub enum Order {
         /// Blocks and generations.
         blocks: Vec<(BlockId, Generation)>,
     },
+    /// Have replicas adopt a new generation, which ends their pipelines.
+    Fence {
+        /// Each block with its new generation, and the generation and length that its replica must have.
+        blocks: Vec<(BlockId, Generation, Generation, u64)>,
+    },
 }
 
 impl Message for ToNameNode {

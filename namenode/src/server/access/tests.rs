@@ -103,7 +103,7 @@ fn each_operation_needs_its_privilege() {
             "ok ok ok ok EROFS",
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
              AddBlock CopyBlock ReserveGeneration RenewGeneration CommitGeneration Commit CommitSparse Punch \
-             SetReplication",
+             SetReplication UnshareBlock ReplaceBlock CloneBlocks",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
         ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree Undelete"),
@@ -112,12 +112,12 @@ fn each_operation_needs_its_privilege() {
             "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
              RegisterGateway Stream Outcome FindAccount FindGroup Credential RenameAcrossQuotas IssueDelegationToken \
              RenewDelegationToken CancelDelegationToken AuthorizeLogin PinBlocks ListPacked \
-             SetHdfsSafeMode HdfsSafeMode CountRewrite",
+             SetHdfsSafeMode HdfsSafeMode CountRewrite CreateSnapshot DeleteSnapshot RenameSnapshot",
         ),
         (
             "ok EPERM EPERM EPERM EROFS",
             "AddNameNode RemoveNameNode Transfer RemoveDataNode ForgetLoss Revoke SetQuota MakeToken SetAccount \
-             SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash FinishRestore",
+             SetGroup IssueCredential RevokeCredential SetTrash EmptyTrash FinishRestore AllowSnapshots ScheduleSnapshots",
         ),
         (
             "ok EPERM EPERM EPERM EROFS",

@@ -1,0 +1,109 @@
+//! Queries about snapshots. A query selects them with the facts `at_snapshot(Id)` and `compare_snapshots(From, To)`.
+
+use overlog::ir::{Action, Fact, Program, RelId, RelKind, Relation, Rule};
+use overlog::plan::graph::{reads_through, through};
+use overlog::visit::visit_atoms;
+use overlog::{Prepared, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The relations that have a counterpart `past_view_..` in snapshots.olg.
+const NAMESPACE: [&str; 8] = [
+    "inode",
+    "dentry",
+    "dirstat",
+    "symlink",
+    "xattr",
+    "fileblock",
+    "block",
+    "fqpath",
+];
+
+/// Words of which a query must contain one to need the views of snapshots.olg. Others are spared their compilation.
+pub fn may_be_used_by(text: &str) -> bool {
+    text.contains("snapshot") || text.contains("sys_")
+}
+
+/// Passes the query's facts of one relation to a view of snapshots.olg. Returns whether there were any.
+fn pass_facts(program: &mut Program, name: &str, view: &str) -> Result<bool, String> {
+    let (Some(from), Some(rel)) = (program.find(name), program.find(view)) else {
+        return Ok(false);
+    };
+    let columns = program.relation(rel).columns.len();
+    let facts = program.facts.iter().filter(|fact| fact.rel == from);
+    let rows: Vec<Vec<Value>> = facts.map(|fact| fact.row.clone()).collect();
+    let is_id = |value: &Value| value.as_int().is_some();
+    match <[_; 1]>::try_from(rows) {
+        Ok([row]) if row.len() == columns && row.iter().all(is_id) && row.is_sorted() => {
+            program.facts.push(Fact { rel, row });
+            Ok(true)
+        }
+        _ => Err(format!(
+            "{name} must be one fact with {columns} snapshot ID(s), the oldest first; see snapshot_info"
+        )),
+    }
+}
+
+/// Applies those facts.
+///
+/// # Errors
+/// A fact is malformed or missing.
+pub fn select_snapshots(query: &mut Prepared) -> Result<(), String> {
+    let Some(comparison) = query.program.find("requested_comparison") else {
+        return Ok(());
+    };
+    let program = Arc::make_mut(&mut query.program);
+    if !pass_facts(program, "compare_snapshots", "requested_comparison")?
+        && reads_through(program, &query.rule.body).contains(&comparison)
+    {
+        return Err(
+            "snapshot_diff needs the fact compare_snapshots(From, To) before the query".to_owned(),
+        );
+    }
+    if pass_facts(program, "at_snapshot", "requested_snapshot")? {
+        read_past(program, &mut query.rule);
+    }
+    Ok(())
+}
+
+/// Redirects a query to the past namespace, through on-demand copies of the views that depend on the namespace.
+fn read_past(program: &mut Program, query: &mut Rule) {
+    let past = |name: &&str| {
+        program
+            .find(name)
+            .zip(program.find(&format!("past_view_{name}")))
+    };
+    let mut replaced: BTreeMap<RelId, RelId> = NAMESPACE.iter().filter_map(past).collect();
+    let namespace: BTreeSet<RelId> = replaced.keys().copied().collect();
+    let source = |rel: &RelId| program.relation(*rel).span.source;
+    let own_source = replaced.values().next().map(source);
+    let views: Vec<RelId> = reads_through(program, &query.body)
+        .into_iter()
+        .filter(|rel| program.relation(*rel).is_view() && Some(source(rel)) != own_source)
+        .filter(|rel| !namespace.contains(rel))
+        .filter(|rel| !through(program, BTreeSet::from([*rel])).is_disjoint(&namespace))
+        .collect();
+    for view in &views {
+        let kind = RelKind::View {
+            kept: false,
+            invariant: false,
+        };
+        let copy = program.relation(*view).clone();
+        replaced.insert(*view, program.add_relation(Relation { kind, ..copy }));
+    }
+    let past = |rel: RelId| replaced.get(&rel).copied().unwrap_or(rel);
+    let redirect =
+        |rule: &mut Rule| visit_atoms(&mut rule.body, &mut |atom| atom.rel = past(atom.rel));
+    let mut rules = program.rules.clone();
+    rules.retain(|rule| rule.head.action == Action::Derive && views.contains(&rule.head.rel));
+    for rule in &mut rules {
+        rule.head.rel = past(rule.head.rel);
+        redirect(rule);
+    }
+    program.rules.extend(rules);
+    let mut facts = program.facts.clone();
+    facts.retain(|fact| views.contains(&fact.rel));
+    facts.iter_mut().for_each(|fact| fact.rel = past(fact.rel));
+    program.facts.extend(facts);
+    redirect(query);
+}
