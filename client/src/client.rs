@@ -14,6 +14,7 @@ pub mod namespace;
 mod partitions;
 pub mod query;
 mod rename;
+mod snapshots;
 mod totals;
 mod trash;
 mod trees;

@@ -55,6 +55,15 @@ impl Subject {
                 Subject::ino("commit length", *ino)
             }
             Op::CopyBlock { ino, .. } => Subject::ino("copy block", *ino),
+            Op::UnshareBlock { ino, .. } | Op::ReplaceBlock { ino, .. } => {
+                Subject::ino("copy shared block", *ino)
+            }
+            Op::CloneBlocks { .. } => Subject::bare("clone"),
+            Op::CreateSnapshot { .. } => Subject::bare("create snapshot"),
+            Op::DeleteSnapshot { .. } => Subject::bare("delete snapshot"),
+            Op::RenameSnapshot { .. } => Subject::bare("rename snapshot"),
+            Op::AllowSnapshots { .. } => Subject::bare("allow snapshots"),
+            Op::ScheduleSnapshots { .. } => Subject::bare("schedule snapshots"),
             Op::Punch { ino, .. } => Subject::ino("punch hole", *ino),
             Op::SetLocks { ino, .. } => Subject::ino("lock", *ino),
             Op::SetQuota { dir, .. } => Subject::ino("set quota", *dir),

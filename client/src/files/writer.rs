@@ -15,3 +15,4 @@ mod sender;
 pub mod shared;
 mod space;
 mod state;
+mod unshare;

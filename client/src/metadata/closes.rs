@@ -30,6 +30,8 @@ pub fn stores_data(op: &Op) -> Option<Ino> {
     match op {
         Op::AddBlock { ino, .. }
         | Op::CopyBlock { ino, .. }
+        | Op::UnshareBlock { ino, .. }
+        | Op::ReplaceBlock { ino, .. }
         | Op::ReserveGeneration { ino, .. }
         | Op::RenewGeneration { ino, .. }
         | Op::CommitGeneration { ino, .. }

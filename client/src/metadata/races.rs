@@ -48,6 +48,8 @@ impl Touch {
             | Op::ReleaseLease { .. }
             | Op::AddBlock { .. }
             | Op::CopyBlock { .. }
+            | Op::UnshareBlock { .. }
+            | Op::ReplaceBlock { .. }
             | Op::ReserveGeneration { .. }
             | Op::RenewGeneration { .. }
             | Op::CommitGeneration { .. }

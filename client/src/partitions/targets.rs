@@ -60,6 +60,14 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::RecoverStream { ino }
         | Op::CountRewrite { ino, .. }
         | Op::AnnounceDemand { ino, .. }
+        | Op::UnshareBlock { ino, .. }
+        | Op::ReplaceBlock { ino, .. }
+        | Op::CloneBlocks { ino, .. }
+        | Op::CreateSnapshot { dir: ino, .. }
+        | Op::DeleteSnapshot { dir: ino, .. }
+        | Op::RenameSnapshot { dir: ino, .. }
+        | Op::AllowSnapshots { dir: ino, .. }
+        | Op::ScheduleSnapshots { dir: ino, .. }
         | Op::TmpFile { dir: ino, .. }
         | Op::SetQuota { dir: ino, .. }
         | Op::AddPartition { dir: ino, .. }

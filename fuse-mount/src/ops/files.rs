@@ -45,6 +45,10 @@ impl State {
         opened: OpenMode,
         kill_set_id: bool,
     ) -> Result<(u64, FopenFlags), Errno> {
+        // A restricted mount cannot tell, and its first write fails instead.
+        if opened.write && ino.is_in_snapshot() && !self.client.is_restricted() {
+            return Err(Errno::EROFS);
+        }
         let file = self.begin_open(ino, opened).await?;
         match self
             .finish_open(ticket, requester, &file, kill_set_id)

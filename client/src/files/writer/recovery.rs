@@ -329,9 +329,16 @@ impl Writer {
         let silent = self.pool.excluded_among(&targets);
         targets.retain(|node| !silent.contains(&node.node));
         let deadline = attempt.deadline;
-        let reserved = self
-            .reserve_generation(at.block, &targets, deadline)
-            .await?;
+        let reserved = match self.reserve_generation(at.block, &targets, deadline).await {
+            Err(Error::Refused(failure)) if failure.errno == errno::EROFS => {
+                let is_copied = Box::pin(self.unshare(block_start, &at, attempt)).await?;
+                return Ok(match is_copied {
+                    true => Opened::TryAgain,
+                    false => Opened::Wait,
+                });
+            }
+            reserved => reserved?,
+        };
         let existing = Some((at.generation, at.length));
         let opening = PipelineParams {
             generation: reserved.generation,
