@@ -27,6 +27,9 @@ pub mod class {
     pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
     pub const SASL: &str = "javax.security.sasl.SaslException";
     pub const SECURITY: &str = "java.lang.SecurityException";
+    pub const SNAPSHOT: &str = "org.apache.hadoop.hdfs.protocol.SnapshotException";
+    pub const SNAPSHOT_ACCESS: &str =
+        "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException";
     pub const SPACE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException";
     pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
     pub const UNSUPPORTED: &str = "java.lang.UnsupportedOperationException";
@@ -108,6 +111,7 @@ impl From<Error> for Exception {
             errno::ETIMEDOUT | errno::ENOTCONN => class::STANDBY,
             errno::ENOENT => class::NOT_FOUND,
             errno::EACCES | errno::EPERM => class::ACCESS,
+            errno::EROFS => class::SNAPSHOT_ACCESS,
             errno::EEXIST => class::EXISTS,
             errno::ENOTDIR => class::PARENT_NOT_DIRECTORY,
             errno::ENOTEMPTY => class::NOT_EMPTY,

@@ -15,6 +15,7 @@ mod paths;
 pub mod pipelines;
 pub mod policies;
 pub mod rename;
+pub mod snapshots;
 pub mod status;
 pub mod usage;
 pub mod writing;
@@ -121,6 +122,14 @@ pub fn dispatch<'a>(
         "listCorruptFileBlocks" => run!(cluster::corrupt_files),
         "getEnclosingRoot" => run!(cluster::enclosing_root),
 
+        "allowSnapshot" => run!(snapshots::allow, true),
+        "disallowSnapshot" => run!(snapshots::allow, false),
+        "createSnapshot" => run!(snapshots::create),
+        "deleteSnapshot" => run!(snapshots::delete),
+        "renameSnapshot" => run!(snapshots::rename),
+        "getSnapshotDiffReport" => run!(snapshots::diff),
+        "getSnapshottableDirListing" => run!(snapshots::snapshottable),
+
         "getStoragePolicies" => run!(policies::all),
         "getStoragePolicy" => run!(policies::get),
         "setStoragePolicy" => run!(policies::set),
@@ -138,8 +147,7 @@ pub fn dispatch<'a>(
         "getDataEncryptionKey"
         | "getEZForPath"
         | "getErasureCodingPolicy"
-        | "getErasureCodingPolicies"
-        | "getSnapshottableDirListing" => constant(Ok(().encode_length_delimited_to_vec())),
+        | "getErasureCodingPolicies" => constant(Ok(().encode_length_delimited_to_vec())),
         "listEncryptionZones" => constant(Ok(LastPage::default().encode_length_delimited_to_vec())),
         // Every gateway is active.
         "getHAServiceState" => constant(Ok(Number { value: 1 }.encode_length_delimited_to_vec())),

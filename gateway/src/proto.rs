@@ -17,3 +17,4 @@ pub mod data;
 pub mod listing;
 pub mod namenode;
 pub mod rpc;
+pub mod snapshots;

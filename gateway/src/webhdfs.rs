@@ -7,6 +7,7 @@ mod json;
 mod metadata;
 mod parameters;
 mod request;
+mod snapshots;
 
 use crate::accounts::{Identity, Login, User, foreign_token};
 use crate::context::Context;

@@ -96,6 +96,24 @@ class WebHdfs(unittest.TestCase):
             copy = self.mount / "java/copies" / name
             self.assertEqual(copy.read_text(), f"{name} appended")
 
+    def test_java_manages_reads_and_compares_snapshots(self) -> None:
+        (self.mount / "snap").mkdir()
+        (self.mount / "snap/log").write_text("1")
+        (self.mount / "snap/old").write_text("x")
+        url = self.url.replace("http:", "webhdfs:")
+        self.assertEqual(
+            self.cluster.java(HERE / "Snapshots.java", url).splitlines(),
+            [
+                "org.apache.hadoop.hdfs.protocol.SnapshotException",
+                "/snap",
+                "/snap/.snapshot/first",
+                *["log=12", "old=x", "log=123", "new=x"],
+                "[M ., M ./log, R ./old -> ./new]",
+                "[M ., M ./log, R ./new -> ./old]",
+                "false",
+            ],
+        )
+
     def test_a_long_listing_with_names_that_hadoop_cannot_represent(self) -> None:
         top = os.fsencode(self.mount / "many")
         os.mkdir(top)

@@ -31,6 +31,11 @@ fn unknown(method: &str, op: &str) -> Exception {
     Exception::new(class::NO_SUCH_METHOD, why)
 }
 
+async fn snapshot(request: &Request, method: &str, op: &str) -> Result<Response> {
+    let response = super::snapshots::run(request, method, op).await?;
+    response.ok_or_else(|| unknown(method, op))
+}
+
 fn missing(request: &Request) -> Exception {
     Exception::new(
         class::NOT_FOUND,
@@ -184,7 +189,7 @@ pub async fn get(request: &Request, op: &str) -> Result<Response> {
             json!({"FsStatus": {"capacity": stats.capacity, "remaining": stats.remaining, "used": stats.used}})
         }
         "GETDELEGATIONTOKEN" => delegation_token(request).await?,
-        _ => return Err(unknown("GET", op)),
+        _ => return snapshot(request, "GET", op).await,
     };
     Ok(Json(value).into_response())
 }
@@ -324,6 +329,7 @@ pub async fn change(request: &Request, method: &str, op: &str) -> Result<Respons
         ("POST", "UNSETSTORAGEPOLICY") => policies::unset(call, &Text { text: path })
             .await?
             .into_response(),
+        _ if op.ends_with("SNAPSHOT") => snapshot(request, method, op).await?,
         ("PUT", _) => set_attributes(request, op).await?.into_response(),
         _ => return Err(unknown(method, op)),
     })

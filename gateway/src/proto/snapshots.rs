@@ -1,0 +1,44 @@
+//! The arguments and results of the calls on snapshots.
+
+use super::namenode::FileStatus;
+
+messages! {
+    /// The name is optional in `createSnapshot`.
+    OneSnapshot {
+        1 path: String [string, required],
+        2 name: String [string, required],
+    }
+    /// A rename, or a comparison in which an empty name is the present.
+    TwoSnapshots {
+        1 path: String [string, required],
+        2 from: String [string, required],
+        3 to: String [string, required],
+    }
+    /// Paths are relative to the directory. The label is one of `+`, `-`, `M` and `R`.
+    Difference {
+        1 path: Vec<u8> [bytes = "vec", required],
+        2 label: String [string, required],
+        3 new_path: Option<Vec<u8>> [bytes = "vec", optional],
+    }
+    DiffReport {
+        1 path: String [string, required],
+        2 from: String [string, required],
+        3 to: String [string, required],
+        4 entries: Vec<Difference> [message, repeated],
+    }
+    DiffReply {
+        1 report: DiffReport [message, required],
+    }
+    Snapshottable {
+        1 status: FileStatus [message, required],
+        2 quota: u32 [uint32, required],
+        3 count: u32 [uint32, required],
+        4 parent: Vec<u8> [bytes = "vec", required],
+    }
+    SnapshottableList {
+        1 dirs: Vec<Snapshottable> [message, repeated],
+    }
+    SnapshottableReply {
+        1 list: Option<SnapshottableList> [message, optional],
+    }
+}
