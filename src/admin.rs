@@ -1,12 +1,14 @@
 //! Operations on a connected cluster that several commands share.
 
 pub mod attach;
+pub mod clone;
 pub mod detached;
 pub mod jobs;
 pub mod members;
 pub mod partitions;
 pub mod progress;
 pub mod queries;
+pub mod snapshots;
 pub mod state;
 pub mod trash_hints;
 

@@ -90,6 +90,8 @@ pub enum Command {
     Quota(commands::quota::Args),
     /// Keep deleted files for a while, list them and restore them
     Trash(commands::trash::Args),
+    /// Take, compare and restore snapshots of directories
+    Snapshot(commands::snapshot::Args),
     /// List or acknowledge byte ranges that were lost from all replicas
     Lost(commands::lost::Args),
     /// Check the metadata and the replicas, and name each damaged path

@@ -25,6 +25,7 @@ pub mod quota;
 pub mod recover;
 pub mod restore;
 pub mod revoke;
+pub mod snapshot;
 pub mod status;
 pub mod token;
 pub mod trash;

@@ -110,6 +110,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Token(args) => commands::token::run(args).await,
             Command::Revoke(args) => commands::revoke::run(args).await,
             Command::Quota(args) => commands::quota::run(args).await,
+            Command::Snapshot(args) => commands::snapshot::run(args).await,
             Command::Trash(args) => commands::trash::run(args).await,
             Command::Balance(args) => commands::balance::run(args).await,
             Command::Policy(args) => commands::policy::run(args).await,

@@ -3,6 +3,7 @@
 mod cat;
 mod chmod;
 mod chown;
+mod clone;
 mod copy;
 mod display;
 mod du;
@@ -50,6 +51,8 @@ enum Command {
     Rm(rm::Args),
     /// Move or rename files and directories
     Mv(mv::Args),
+    /// Make a writable copy that shares the data of a file or directory
+    Clone(clone::Args),
     /// Show file attributes and block locations
     Stat(stat::Args),
     /// Show disk usage
@@ -89,6 +92,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Mkdir(args) => mkdir::run(&tree, &args).await,
         Command::Rm(args) => rm::run(&tree, &args).await,
         Command::Mv(args) => mv::run(&tree, &args).await,
+        Command::Clone(args) => clone::run(&tree, &args).await,
         Command::Stat(args) => stat::run(&tree, &args).await,
         Command::Du(args) => du::run(&tree, &args).await,
         Command::Chmod(args) => chmod::run(&tree, &args).await,

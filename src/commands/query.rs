@@ -69,6 +69,9 @@ pub struct Args {
     /// Run the query on the observers instead of the NameNodes. A query that reads a materialized view always does
     #[arg(long, conflicts_with_all = ["explain", "why", "why_not", "partition"])]
     observer: bool,
+    /// Query a snapshot, given as DIR/.snapshot/NAME or by its name if that is unique
+    #[arg(long, value_name = "SNAPSHOT", conflicts_with_all = ["observer", "per_partition", "watch", "changes_only"])]
+    at: Option<std::ffi::OsString>,
     /// Accept an answer from any NameNode, or from an observer, which may be behind the leader
     #[arg(long)]
     stale: bool,
@@ -94,6 +97,7 @@ impl Args {
             human: self.human,
             order: self.sort.clone(),
             limit: self.limit,
+            snapshot: None,
             scope: match (self.observer, self.per_partition) {
                 (true, _) => Scope::Observer { stale: self.stale },
                 (false, true) => Scope::PerPartition,
@@ -125,7 +129,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     // Only the leader knows the observers.
     let stale = args.stale && !args.observer;
     let client = connection::observe(&args.cluster, "query", stale).await?;
-    let mut session = Session::new(&client, args.options());
+    let (mut options, mut selected) = (args.options(), client.clone());
+    if let Some(name) = &args.at {
+        let (partition, id) = crate::admin::snapshots::find_named(&client, name).await?;
+        (options.snapshot, selected) = (Some(id), partition);
+    }
+    let mut session = Session::new(&selected, options);
     let outcome = match (&args.query, &script) {
         (Some(query), _) => session.argument(boomfs_io::text::trim(query)).await,
         (None, Some(script)) => session.script(script).await,

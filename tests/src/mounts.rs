@@ -79,6 +79,12 @@ impl<'a> Mounts<'a> {
         (0..self.cluster.datanodes()).try_for_each(|at| self.cluster.kill_datanode(at))
     }
 
+    /// Sends a signal to a mount process.
+    pub fn signal(&self, at: usize, signal: rustix::process::Signal) -> Result<()> {
+        let process = self.processes.get(at).and_then(Option::as_ref);
+        process.context("it does not run")?.signal(signal)
+    }
+
     /// Kills a mount process and unmounts its mount point.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         let process = self.processes.get_mut(at).and_then(Option::take);

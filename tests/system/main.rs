@@ -61,6 +61,7 @@ mod round_trips;
 mod scrubbing;
 mod shared_writers;
 mod shortage;
+mod snapshots;
 mod sparse_files;
 mod text_encodings;
 mod trash;

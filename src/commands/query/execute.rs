@@ -36,12 +36,15 @@ pub struct Options {
     pub order: Vec<(String, bool)>,
     pub limit: Option<u64>,
     pub scope: Scope,
+    /// The ID of the snapshot to query.
+    pub snapshot: Option<u64>,
 }
 
 /// Runs a query and prints its result. Dropping the future cancels the query.
 pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Result<()> {
     let proves = matches!(options.mode, QueryMode::Why | QueryMode::WhyNot);
-    let mut request = QueryRequest::new(text);
+    let fact = options.snapshot.map(|id| format!("at_snapshot({id}); "));
+    let mut request = QueryRequest::new(&(fact.unwrap_or_default() + text));
     request.mode = options.mode;
     request.order.clone_from(&options.order);
     request.limit = options.limit.or(proves.then_some(PROOFS));

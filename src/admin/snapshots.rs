@@ -1,0 +1,56 @@
+//! Finding a snapshot by its directory and name.
+
+use super::queries::status_rows;
+use crate::options::RemotePath;
+use anyhow::{Context, bail};
+use boomfs_client::{Client, unescape};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+/// The entry of a directory that leads to its snapshots.
+pub const LISTING: &[u8] = b".snapshot";
+
+/// The ID of a snapshot, and a client of its partition.
+pub async fn find(client: &Client, dir: &RemotePath, name: &[u8]) -> anyhow::Result<(Client, u64)> {
+    let caller = crate::host::caller()?;
+    let found = client.lookup(&caller, &dir.at(), true).await;
+    let ino = found.with_context(|| dir.to_string())?.ino;
+    let client = client.select_inode(ino).await?;
+    let query = format!("? r(Id, Name) :- snapshot(Id, {ino}, Name);");
+    let all: Vec<(u64, String)> = status_rows(&client, &query).await?;
+    match all.iter().find(|(_, other)| unescape(other) == name) {
+        Some((id, _)) => Ok((client, *id)),
+        None => bail!(
+            "{dir} has no snapshot named {}; see `boomfs snapshot list`",
+            crate::output::plain(&String::from_utf8_lossy(name))
+        ),
+    }
+}
+
+/// Like [`find`], for `DIR/.snapshot/NAME`, or a name that only one snapshot has.
+pub async fn find_named(client: &Client, text: &OsStr) -> anyhow::Result<(Client, u64)> {
+    let path = RemotePath::from(text);
+    let listing = path.parent();
+    if let Some(name) = path.name()
+        && listing.name().is_some_and(|name| name == LISTING)
+    {
+        return find(client, &listing.parent(), name).await;
+    }
+    let mut found = Vec::new();
+    for (_, client) in client.scope().await? {
+        let all: Vec<(u64, String)> =
+            status_rows(&client, "? r(Id, Name) :- snapshot(Id, _, Name);").await?;
+        let named = all
+            .iter()
+            .filter(|(_, name)| unescape(name) == text.as_bytes());
+        found.extend(named.map(|(id, _)| (client.clone(), *id)));
+    }
+    match <[_; 1]>::try_from(found) {
+        Ok([one]) => Ok(one),
+        Err(found) => bail!(
+            "{} snapshots are named {}; give one as DIR/.snapshot/NAME, and see `boomfs snapshot list`",
+            found.len(),
+            crate::output::plain(&text.to_string_lossy())
+        ),
+    }
+}
