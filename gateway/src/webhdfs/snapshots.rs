@@ -2,7 +2,7 @@
 
 use super::json;
 use super::request::Request;
-use crate::exception::Result;
+use crate::exception::{Exception, Result, class};
 use crate::namenode::snapshots;
 use crate::proto::snapshots::{Difference, OneSnapshot, Snapshottable, TwoSnapshots};
 use axum::Json;
@@ -90,6 +90,10 @@ pub async fn run(request: &Request, method: &str, op: &str) -> Result<Option<Res
                 .unwrap_or_default();
             let list = Value::from_iter(list.dirs.iter().map(directory));
             Json(json!({"SnapshottableDirectoryList": list})).into_response()
+        }
+        // Java falls back to the whole report only after this exception.
+        ("GET", "GETSNAPSHOTDIFFLISTING") => {
+            return Err(Exception::new(class::UNSUPPORTED, "use GETSNAPSHOTDIFF"));
         }
         _ => return Ok(None),
     }))
