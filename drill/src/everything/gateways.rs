@@ -75,7 +75,14 @@ async fn write_log(run: &Run<'_>, mut probe: Probe, dir: &str, is_over: &Cell<bo
     }
     log.close(&mut probe).await?;
     let moved = format!("{QUOTA_DIR}/{}", dir.rsplit('/').next().unwrap_or_default());
-    ensure!(probe.rename(dir, &moved).await?, "rename returned false");
+    let moved = match probe.rename(dir, &moved).await {
+        // The administrator's workload may have lowered the quota meanwhile.
+        Err(refusal) if refusal.class.ends_with("QuotaExceededException") => dir.to_owned(),
+        renamed => {
+            ensure!(renamed?, "rename returned false");
+            moved
+        }
+    };
     let session = run.session(0).context("client 0 is not mounted")?;
     let read = async || {
         Ok(session
