@@ -95,7 +95,7 @@ impl Cloner {
     async fn remove(&self, at: &At, attr: &Attr) -> anyhow::Result<()> {
         match attr.kind {
             Kind::Dir => self.client.remove_tree(&self.caller, at).await?,
-            _ => drop(self.client.unlink(&self.caller, at).await?),
+            _ => _ = self.client.unlink(&self.caller, at).await?,
         }
         Ok(())
     }

@@ -15,7 +15,11 @@ const DESCRIBE: &str = "find . -printf '%p %y %m %l\\n' | LC_ALL=C sort; find . 
 fn changes(numbers: &mut Numbers, count: usize) -> String {
     let mut script = String::new();
     for _ in 0..count {
-        let mut dir = || [".", "a", "b", "a/a", "a/b", "b/a"][numbers.below(6) as usize];
+        let mut dir = || {
+            *numbers
+                .pick(&[".", "a", "b", "a/a", "a/b", "b/a"])
+                .unwrap_or(&".")
+        };
         let (here, there) = (dir(), dir());
         let file = format!("{here}/f{}", numbers.below(3));
         let other = format!("{there}/f{}", numbers.below(3));

@@ -24,9 +24,9 @@ pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<
     }
     let (client, caller) = (tree.client.clone(), tree.caller.clone());
     let mut above = tree.lookup(&target.parent(), true).await?.ino;
-    while top.kind == Kind::Dir {
+    loop {
         ensure!(above != top.ino, "cannot clone {source} into itself");
-        if above == Ino::ROOT {
+        if top.kind != Kind::Dir || above == Ino::ROOT {
             break;
         }
         above = client
