@@ -1,5 +1,5 @@
-//! Makes a tree equal to another by sharing blocks, for `fs clone` and `snapshot restore`. Each file changes atomically,
-//! and an interrupted restore can be repeated.
+//! Makes a tree equal to another by sharing blocks, for `fs clone` and `snapshot restore`. It is not atomic, but an
+//! interrupted restore can be repeated.
 
 use crate::options::RemotePath;
 use anyhow::Context;

@@ -19,7 +19,7 @@ const NAMESPACE: [&str; 8] = [
     "fqpath",
 ];
 
-/// Words of which a query must contain one to need the views of snapshots.olg. Others are spared their compilation.
+/// Whether a query may need the views of snapshots.olg. Other queries do not compile them.
 pub fn may_be_used_by(text: &str) -> bool {
     text.contains("snapshot") || text.contains("sys_")
 }
