@@ -207,6 +207,8 @@ static void name_in_successor(int call) {
     if (call >= 9) CHECK(!chdir(HERE("")));
     CHECK(!rename(THERE(""), THERE(".old")) && !mkdir(THERE(""), 0755) && !mkdir(THERE("/d"), 0755));
     CHECK(!put(THERE("/d/f"), O_CREAT, "new") && !mkdir(THERE("/d/sub"), 0755));
+    /* S44 excepts a renamed directory above a delegated one, so any delegation of the old one is recalled. */
+    CHECK(!mkdir(THERE(".old/d/recall"), 0755) && !rmdir(THERE(".old/d/recall")));
     switch (call) {
     case 0: CHECK(holds(HERE("/d/f"), "new")); break;
     case 1: CHECK(!chmod(HERE("/d/f"), 0600)); break;
@@ -223,6 +225,7 @@ static void name_in_successor(int call) {
     case 11: FAILS(put("d/gone", O_CREAT | O_EXCL, ""), EEXIST); FAILS(mkdir("d/gone", 0755), EEXIST); break;
     default: CHECK(!mkdir("d/sub", 0755) && count_entries(THERE(".old/d")) == 2);
     }
+    CHECK(!chdir("/"));
 }
 
 /* The kernel has the directory in one parent, and the other mount has moved it to another. */
@@ -311,7 +314,8 @@ int main(int count, char **words) {
     umask(0);
     each(CALLS, changed_files);
     each(17, replaced_directories);
-    if (!unseen) each(13, name_in_successor);
+    /* One at a time, because the changes of one case make the mount request the directories of the others. */
+    for (int call = 0; call <= 12 && !unseen; call++) name_in_successor(call);
     /* The kernel cannot move an entry while another process renames (S29). */
     for (int call = 0; call <= 3 && !unseen; call++) moved_directory(call);
     descriptors_keep_their_file();

@@ -18,12 +18,12 @@ pub(super) enum Found {
 
 impl State {
     pub(super) async fn find_entry(&self, ticket: &Ticket, at: &At) -> Result<Found, Errno> {
-        let (error, is_confirmed) = match self.lookup_confirming_path(at).await {
+        let (error, confirmed) = match self.lookup_confirming_path(at).await {
             (Ok(_), _) if self.may_prevent_creation(ticket, at).await? => {
                 return Err(Errno::ENOENT);
             }
             (Ok(attr), _) => return Ok(Found::Entry(attr)),
-            (Err(error), is_confirmed) => (error, is_confirmed),
+            (Err(error), confirmed) => (error, confirmed),
         };
         if !matches!(error.errno(), errno::ENOENT | errno::ESTALE) {
             return Err(failed("lookup", &error));
@@ -38,9 +38,8 @@ impl State {
             let found = Box::pin(self.find_in_replacement(ticket, at)).await;
             return found.map(Found::InReplacement);
         }
-        let unconfirmed = if is_confirmed { 0 } else { usize::MAX };
-        if (self.delegates_all || !is_confirmed)
-            && Box::pin(self.was_renamed(at.base, unconfirmed)).await?
+        if (self.delegates_all || confirmed.is_none())
+            && Box::pin(self.was_renamed(at.base, usize::MAX, confirmed)).await?
         {
             Box::pin(self.refuse_if_in_successor(ticket, at)).await?;
         }
@@ -60,7 +59,7 @@ impl State {
         };
         if !must_check
             || self.retry_of(ticket).await.is_some()
-            || !Box::pin(self.was_renamed(at.base, 1)).await?
+            || !Box::pin(self.was_renamed(at.base, 1, None)).await?
         {
             return Ok(false);
         }
@@ -71,37 +70,49 @@ impl State {
         Ok(paths.is_target(name_of(at)) && paths.is_unique(name_of(at)))
     }
 
-    /// Also tells whether the NameNode has found that the directory of a missing name still has its cached path.
-    async fn lookup_confirming_path(&self, at: &At) -> (Result<Attr, Error>, bool) {
+    /// Also returns the cached path that the NameNode has found to lead to the directory of a missing name.
+    async fn lookup_confirming_path(&self, at: &At) -> (Result<Attr, Error>, Option<At>) {
         if let Some(via) = self
             .remote_path(at.base)
             .filter(|_| self.sends_conditions())
         {
-            match self.client.lookup_via(&Caller::CHECKED, at, via).await {
+            match self
+                .client
+                .lookup_via(&Caller::CHECKED, at, via.clone())
+                .await
+            {
                 Err(error) if error.errno() == errno::EOPNOTSUPP => self.pause_conditions(),
-                Err(error) if error.errno() == errno::ESTALE => return (Err(error), false),
-                result => return (result, true),
+                Err(error) if error.errno() == errno::ESTALE => return (Err(error), None),
+                result => return (result, Some(via)),
             }
         }
         let result = self.client.lookup(&Caller::CHECKED, at, false).await;
-        (result, false)
+        (result, None)
     }
 
     /// Whether a directory or one above it has lost its cached name. Of its own paths, the newest `count` are checked.
-    async fn was_renamed(&self, dir: Ino, count: usize) -> Result<bool, Errno> {
+    /// `confirmed` needs no check. It is only the end of a path if a delegation above it has ended since.
+    async fn was_renamed(
+        &self,
+        dir: Ino,
+        count: usize,
+        confirmed: Option<At>,
+    ) -> Result<bool, Errno> {
         if self.client.is_restricted() {
             return Ok(false);
         }
         let mut paths = self.cached_paths(dir);
         let own = paths.expected.iter().filter(|(_, ino)| *ino == dir).count();
         paths.expected.drain(..own.saturating_sub(count));
-        // Lookups below a delegated directory must stay local, also if one above it has been evicted from the cache.
-        paths.expected.retain(|(at, ino)| {
-            self.client.cached_entry(at).is_some()
-                || *ino == dir
-                    && !self.client.is_delegated(dir)
-                    && !self.client.is_delegated(at.base)
-        });
+        paths
+            .expected
+            .retain(|(at, _)| Some(at) != confirmed.as_ref());
+        // Lookups in a delegated directory must stay local, also if one above it has been evicted from the cache.
+        if self.client.is_delegated(dir) {
+            paths
+                .expected
+                .retain(|(at, _)| self.client.cached_entry(at).is_some());
+        }
         Ok(matches!(self.verify(&paths).await?, Verdict::Outdated))
     }
 
