@@ -62,6 +62,7 @@ impl Subject {
             Op::CreateSnapshot { .. } => Subject::bare("create snapshot"),
             Op::DeleteSnapshot { .. } => Subject::bare("delete snapshot"),
             Op::RenameSnapshot { .. } => Subject::bare("rename snapshot"),
+            Op::HoldSnapshot { .. } => Subject::bare("hold snapshot"),
             Op::AllowSnapshots { .. } => Subject::bare("allow snapshots"),
             Op::ScheduleSnapshots { .. } => Subject::bare("schedule snapshots"),
             Op::Punch { ino, .. } => Subject::ino("punch hole", *ino),

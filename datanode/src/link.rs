@@ -3,6 +3,7 @@
 mod copy;
 mod ended;
 mod fence;
+mod sync;
 mod throughput;
 
 use crate::context::Context;
@@ -175,10 +176,12 @@ impl Link {
         let (orders, received) = mpsc::channel(MAX_ORDERS);
         let (context, namenode) = (self.context.clone(), self.namenode.clone());
         let (fence, is_root) = (self.fence.clone(), self.group.is_none());
+        let (syncs, requests) = mpsc::channel(1);
+        boomfs_io::spawn(sync::serve(context.clone(), self.queue.clone(), requests));
         // Dropped with the link, so that a removed NameNode's connection closes.
         let mut reading = JoinSet::new();
         reading.spawn(boomfs_io::boxed(read_orders(
-            context, namenode, is_root, fence, reader, orders,
+            context, namenode, is_root, fence, reader, orders, syncs,
         )));
         let executing = boomfs_io::spawn(self.clone_for_orders().execute_all(received));
         let ended = tokio::select! {
@@ -292,6 +295,9 @@ impl Link {
                 self.changes(writer, &batch).await?;
             }
             queue.sent(batch.number);
+            if let Some(number) = batch.synced {
+                self.send(writer, &ToNameNode::Flushed { number }).await?;
+            }
             let now = io.mono_ns();
             let since = beat_at.map_or(HEARTBEAT, |at: u64| {
                 Duration::from_nanos(now.saturating_sub(at))
@@ -438,6 +444,7 @@ async fn read_orders(
     fence: Arc<Fence>,
     mut reader: BufReader<ReadHalf>,
     orders: mpsc::Sender<(u64, LeaderMessage)>,
+    syncs: mpsc::Sender<u64>,
 ) -> Result<(), FrameError> {
     while let Some((message, _)) = read_known_message::<FromNameNode, _>(&mut reader).await? {
         fence.receive(&message);
@@ -449,6 +456,11 @@ async fn read_orders(
                 number,
                 cluster,
             } => (ballot, LeaderMessage::Discard(number, cluster)),
+            FromNameNode::Flush { number } => {
+                // The leader repeats a request that finds the queue full.
+                let _ = syncs.try_send(number);
+                continue;
+            }
             FromNameNode::UpgradeFormat { format } if is_root => {
                 let store = context.store.clone();
                 let upgraded = detached(async move { Ok(store.upgrade_format(format).await) });

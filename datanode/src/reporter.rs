@@ -27,6 +27,8 @@ struct Waiting {
     urgent: bool,
     /// The sequence number of the latest change.
     added: u64,
+    /// The request for a sync that is to be answered.
+    synced: Option<u64>,
 }
 
 /// Unsent changes for one NameNode.
@@ -54,6 +56,8 @@ pub(crate) struct Batch {
     pub full: bool,
     /// The sequence number to pass to [`Queue::sent`].
     pub number: u64,
+    /// The request for a sync that is to be answered.
+    pub synced: Option<u64>,
 }
 
 impl Queue {
@@ -102,6 +106,7 @@ impl Queue {
             changes: std::mem::take(&mut w.changes).into_iter().collect(),
             full: std::mem::take(&mut w.overflow),
             number: w.added,
+            synced: w.synced.take(),
         }
     }
 
@@ -125,6 +130,14 @@ impl Queue {
             now.leads = leads;
             other
         });
+    }
+
+    /// Answers a request for a sync.
+    pub fn synced(&self, number: u64) {
+        let mut w = self.lock();
+        w.synced = Some(number);
+        w.urgent = true;
+        self.wake.notify_one();
     }
 
     /// Requests an immediate full report.

@@ -200,6 +200,8 @@ async fn restore(
     name: &[u8],
 ) -> anyhow::Result<()> {
     let source = in_snapshot(client, caller, path, name).await?;
+    let hold = client.command(caller, Op::HoldSnapshot { ino: source.ino });
+    hold.await.with_context(|| path.to_string())?;
     let (client, caller) = (client.clone(), caller.clone());
     let changed = Cloner { client, caller }.mirror(source, path).await?;
     output::line(&format!("{path}: restored; entries changed: {changed}"))

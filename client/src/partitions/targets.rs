@@ -63,6 +63,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::UnshareBlock { ino, .. }
         | Op::ReplaceBlock { ino, .. }
         | Op::CloneBlocks { ino, .. }
+        | Op::HoldSnapshot { ino }
         | Op::CreateSnapshot { dir: ino, .. }
         | Op::DeleteSnapshot { dir: ino, .. }
         | Op::RenameSnapshot { dir: ino, .. }

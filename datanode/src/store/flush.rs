@@ -128,6 +128,14 @@ impl Store {
         }
     }
 
+    /// Syncs all that has been written so far. Returns the failures.
+    pub async fn sync_all(&self) -> Vec<(BlockId, Failure)> {
+        let blocks: Vec<BlockId> = lock(&self.shared.dirty).iter().copied().collect();
+        let info = |block| self.loaded(block)?.info();
+        self.sync(&Vec::from_iter(blocks.into_iter().filter_map(info)))
+            .await
+    }
+
     /// Syncs replicas, which must have at least the given generation and length. Returns the failures.
     pub async fn sync(&self, wanted: &[ReplicaInfo]) -> Vec<(BlockId, Failure)> {
         let mut failed = Vec::new();

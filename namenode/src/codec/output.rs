@@ -48,6 +48,8 @@ pub enum Sent {
     OrderDelete,
     /// End the pipelines of replicas.
     OrderFence,
+    /// Sync all replicas.
+    Sync,
     /// The partitions that a DataNode is to serve.
     Partitions,
     /// Delete the replicas of a removed partition.
@@ -87,6 +89,7 @@ impl Outputs {
         let optional = [
             ("tell_partitions", 3, Sent::Partitions),
             ("order_fence", 2, Sent::OrderFence),
+            ("request_sync", 2, Sent::Sync),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
         ];
@@ -260,6 +263,9 @@ pub(crate) fn message_for(
         (Sent::OrderFence, [_, blocks]) => order(Order::Fence {
             blocks: decode(blocks)?,
         }),
+        (Sent::Sync, [_, number]) => FromNameNode::Flush {
+            number: decode(number)?,
+        },
         (Sent::Partitions, [_, version, partitions]) => FromNameNode::Partitions {
             version: decode(version)?,
             partitions: decode(partitions)?,

@@ -665,6 +665,7 @@ impl Reader {
                     opened,
                     durable,
                 } => self.journal_position(node, [run, opened, durable]).await?,
+                ToNameNode::Flushed { number } => self.synced(node, number).await?,
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }

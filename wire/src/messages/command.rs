@@ -706,6 +706,11 @@ pub enum Op {
         /// The position of the first block.
         first: u64,
     },
+    /// Keeps a snapshot from being deleted until the session ends. Answer: [`Answer::Done`].
+    HoldSnapshot {
+        /// Any inode of the snapshot.
+        ino: Ino,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

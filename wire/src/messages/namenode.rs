@@ -425,6 +425,7 @@ pub enum FromNameNode {
         warning: Option<String>,
     },
     /// Asks a client to commit what it has completed under its delegations so far. It keeps the delegations.
+    /// Asks a DataNode to sync all data that it has received.
     Flush {
         /// Returned in [`ToNameNode::Flushed`].
         number: u64,

@@ -49,6 +49,7 @@ pub fn messages(book: &mut Book) {
             first: 11,
         },
     );
+    book.op("hold_snapshot", Op::HoldSnapshot { ino });
     let blocks = vec![(BlockId(12), Generation(14), Generation(13), 15)];
     let order = Order::Fence { blocks };
     book.add("order_fence", &FromNameNode::Order { ballot: 16, order });

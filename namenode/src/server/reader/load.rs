@@ -1,4 +1,4 @@
-//! A DataNode's reports of its used space, read rates, throughput and journal position (`rules/datanodes`).
+//! A DataNode's reports of its used space, read rates, throughput, journal position and syncs.
 
 use super::Reader;
 use super::error::Disconnect;
@@ -55,6 +55,12 @@ impl Reader {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(report);
         self.queue_load("reports_position", row).await
+    }
+
+    pub(super) async fn synced(&mut self, node: u64, number: u64) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).uint(number);
+        self.queue_load("reports_sync", row).await
     }
 
     pub(super) async fn partitions(
