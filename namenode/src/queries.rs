@@ -28,9 +28,20 @@ pub type Rows = Vec<Vec<Value>>;
 /// Checks a query and its helper rules against a program, without reading any state. `more` are further sources of views.
 ///
 /// # Errors
-/// The rendered diagnostics, which have several lines.
+/// The rendered diagnostics, which have several lines; or the query selects a snapshot.
 #[doc(hidden)]
 pub fn check(
+    running: &Program,
+    text: &str,
+    functions: &[Function],
+    more: &[(&str, &str)],
+) -> Result<Prepared, String> {
+    let prepared = compile(running, text, functions, more)?;
+    past::refuse_selection(&prepared.program)?;
+    Ok(prepared)
+}
+
+fn compile(
     running: &Program,
     text: &str,
     functions: &[Function],
@@ -128,7 +139,7 @@ pub fn prepare(
         false => Accounts::default(),
     };
     let functions = functions(now_ns, &accounts);
-    let mut prepared = check(&running, text, &functions, &[])?;
+    let mut prepared = compile(&running, text, &functions, &[])?;
     let program = &prepared.program;
     let catalog = Catalog {
         program: &running,
@@ -156,7 +167,7 @@ pub fn prepare(
         }
     }
     Arc::make_mut(&mut prepared.program).facts.extend(facts);
-    past::select_snapshots(&mut prepared)?;
+    past::select_snapshots(node, &mut prepared)?;
     read_current_attributes(&mut prepared);
     Ok(prepared)
 }

@@ -52,7 +52,7 @@ pub fn of(name: &str) -> Option<Placement> {
         "dentry" => spread(&[0], true, Some(2)),
         "dirstat" => spread(&[0], true, Some(1)),
         "subdirectory" => spread(&[1], true, Some(0)),
-        "file" | "block" | "missing" | "lease" | "delegation" | "lost" => {
+        "file" | "block" | "block_file" | "missing" | "lease" | "delegation" | "lost" => {
             spread(&[0, 1], false, None)
         }
         "fileblock" => spread(&[0, 2], false, None),

@@ -120,7 +120,7 @@ pub async fn corrupt_files(call: &Call<'_>, request: &PathAndText) -> Result<Cor
     for (_, partition) in call.context.reader.scope().await? {
         while files.is_empty() {
             let query = format!(
-                "? r(Ino, Path) :- under_replicated(Block, 0), block(Block, Ino, Length: Length), Length > 0, \
+                "? r(Ino, Path) :- missing(Block, Ino), block(Block, Length: Length), Length > 0, \
                  Ino > {after}, fqpath(Path, Ino);"
             );
             let page = query_paths(&partition, &query, PAGE).await?;

@@ -3,12 +3,12 @@
 use overlog::ir::{Action, Fact, Program, RelId, RelKind, Relation, Rule};
 use overlog::plan::graph::{reads_through, through};
 use overlog::visit::visit_atoms;
-use overlog::{Prepared, Value};
+use overlog::{Node, Prepared, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The relations that have a counterpart `past_view_..` in snapshots.olg.
-const NAMESPACE: [&str; 8] = [
+const NAMESPACE: [&str; 9] = [
     "inode",
     "dentry",
     "dirstat",
@@ -16,6 +16,7 @@ const NAMESPACE: [&str; 8] = [
     "xattr",
     "fileblock",
     "block",
+    "block_file",
     "fqpath",
 ];
 
@@ -24,8 +25,46 @@ pub fn may_be_used_by(text: &str) -> bool {
     text.contains("snapshot") || text.contains("sys_")
 }
 
+/// Fails if a query selects snapshots. Outside a NameNode, it would silently describe the present.
+pub fn refuse_selection(program: &Program) -> Result<(), String> {
+    let mut facts = ["at_snapshot", "compare_snapshots"].into_iter();
+    facts.find(|name| program.find(name).is_some()).map_or(Ok(()), |name| {
+        Err(format!(
+            "a query with {name} runs on the NameNodes of one partition; select it with --partition, and use no observer and no materialized view"
+        ))
+    })
+}
+
+/// Fails unless these are snapshots of one directory. After the first, an ID may stand for the present.
+fn check_ids(node: &mut Node, ids: &[Value]) -> Result<(), String> {
+    let rows = node.program().find("snapshot").map(|rel| node.rows(rel));
+    let rows = rows.transpose()?.unwrap_or_default();
+    let id_and_dir = |row: &overlog::Row| {
+        let mut values = row.values().into_iter();
+        values.next().zip(values.next())
+    };
+    let all: BTreeMap<Value, Value> = rows.iter().filter_map(id_and_dir).collect();
+    let mut dirs = BTreeSet::new();
+    for (position, id) in ids.iter().enumerate() {
+        if position == 0 || *id != Value::Int(i64::MAX) {
+            let unknown =
+                || format!("this partition has no snapshot with the ID {id}; see snapshot_info");
+            dirs.insert(all.get(id).ok_or_else(unknown)?);
+        }
+    }
+    match dirs.len() {
+        1 => Ok(()),
+        _ => Err("the snapshots belong to different directories; see snapshot_info".to_owned()),
+    }
+}
+
 /// Passes the query's facts of one relation to a view of snapshots.olg. Returns whether there were any.
-fn pass_facts(program: &mut Program, name: &str, view: &str) -> Result<bool, String> {
+fn pass_facts(
+    node: &mut Node,
+    program: &mut Program,
+    name: &str,
+    view: &str,
+) -> Result<bool, String> {
     let (Some(from), Some(rel)) = (program.find(name), program.find(view)) else {
         return Ok(false);
     };
@@ -35,6 +74,7 @@ fn pass_facts(program: &mut Program, name: &str, view: &str) -> Result<bool, Str
     let is_id = |value: &Value| value.as_int().is_some();
     match <[_; 1]>::try_from(rows) {
         Ok([row]) if row.len() == columns && row.iter().all(is_id) && row.is_sorted() => {
+            check_ids(node, &row)?;
             program.facts.push(Fact { rel, row });
             Ok(true)
         }
@@ -47,20 +87,20 @@ fn pass_facts(program: &mut Program, name: &str, view: &str) -> Result<bool, Str
 /// Applies those facts.
 ///
 /// # Errors
-/// A fact is malformed or missing.
-pub fn select_snapshots(query: &mut Prepared) -> Result<(), String> {
+/// A fact is malformed or missing, or its snapshot does not exist.
+pub fn select_snapshots(node: &mut Node, query: &mut Prepared) -> Result<(), String> {
     let Some(comparison) = query.program.find("requested_comparison") else {
         return Ok(());
     };
     let program = Arc::make_mut(&mut query.program);
-    if !pass_facts(program, "compare_snapshots", "requested_comparison")?
+    if !pass_facts(node, program, "compare_snapshots", "requested_comparison")?
         && reads_through(program, &query.rule.body).contains(&comparison)
     {
         return Err(
             "snapshot_diff needs the fact compare_snapshots(From, To) before the query".to_owned(),
         );
     }
-    if pass_facts(program, "at_snapshot", "requested_snapshot")? {
+    if pass_facts(node, program, "at_snapshot", "requested_snapshot")? {
         read_past(program, &mut query.rule);
     }
     Ok(())

@@ -44,7 +44,7 @@ const TOTALS: &str = "? r(Since, Waiting, Blocks, Bytes, Missing) :- restoring(S
     Missing := count<*> { under_replicated(Block, 0), block(Block, Ino, Length: Size), Size > 0,
         notin inode(Ino, Nlink: 0) };";
 
-const CHANGES: &str = r#"lacks(Ino) :- under_replicated(Block, 0), block(Block, Ino, Length: Length), Length > 0;
+const CHANGES: &str = r#"lacks(Ino) :- missing(Block, Ino), block(Block, Length: Length), Length > 0;
     change(Ino, "missing") :- lacks(Ino);
     change(Ino, How) :- changed_since_backup(Ino, How), notin lacks(Ino);
     ? r(Path, Ino, How) :- change(Ino, How), fqpath(Path, Ino);"#;
