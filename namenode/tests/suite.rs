@@ -147,6 +147,9 @@ mod levels;
 #[path = "suite/restore.rs"]
 mod restore;
 
+#[path = "suite/snapshots.rs"]
+mod snapshots;
+
 #[path = "suite/fsck.rs"]
 mod fsck;
 

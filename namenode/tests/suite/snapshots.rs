@@ -1,0 +1,321 @@
+//! Snapshots and clones. The oracle for a snapshot is what the live tree returned when it was taken.
+
+use crate::datanodes::{Nodes, cluster, pass};
+use crate::driver::*;
+use crate::helpers::*;
+use crate::salvage::{BLOCK, file, lost, rejoin_with, run_salvage};
+use overlog::Value;
+use std::collections::BTreeMap;
+
+fn create_snapshot(dir: i64, name: &str) -> Command {
+    let progress = list([none(), i(0), none()]);
+    cmd(
+        "create_snapshot",
+        dir,
+        "",
+        [s(name), b(false), s(""), progress],
+    )
+}
+
+fn delete_snapshot(dir: i64, name: &str) -> Command {
+    cmd("delete_snapshot", dir, "", [s(name)])
+}
+
+fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
+    cmd(
+        "clone_blocks",
+        target,
+        "",
+        [i(source), i(contents), i(first)],
+    )
+}
+
+fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
+    let paused = c.column("pending_snapshot", 2)[0];
+    for (conn, node) in nodes {
+        c.feed("reports_sync", vec![Value::addr(conn), i(*node), i(paused)]);
+    }
+}
+
+/// Takes a snapshot, and returns its top directory.
+fn take(c: &mut Driver, a: &mut Client, nodes: &Nodes, dir: i64, name: &str) -> i64 {
+    assert_eq!(c.err(a, create_snapshot(dir, name)), "EAGAIN");
+    report_sync(c, nodes);
+    c.ok(a, create_snapshot(dir, name));
+    c.lookup(dir, &format!(".snapshot/{name}"), false)
+        .unwrap()
+        .ino
+}
+
+fn read(c: &mut Driver, op: &str, ino: i64, args: &[Value]) -> Vec<Value> {
+    c.read_request(op, ino, "", args.to_vec()).unwrap().unwrap()
+}
+
+fn items(value: &Value) -> Vec<Vec<Value>> {
+    let all = value.as_list().unwrap();
+    all.iter()
+        .map(|item| item.as_list().unwrap().to_vec())
+        .collect()
+}
+
+/// The ID, offset and length of each block that has data.
+fn blocks(c: &mut Driver, ino: i64) -> Vec<[i64; 3]> {
+    let located = items(&read(c, "locate", ino, &[i(0), i(1 << 40)])[3]);
+    let mut all = Vec::from_iter(
+        located
+            .iter()
+            .map(|block| [0, 1, 3].map(|at| block[at].as_int().unwrap())),
+    );
+    all.retain(|[_, _, length]| *length > 0);
+    all.sort_unstable();
+    all
+}
+
+/// All that reads tell about a tree, except for inode numbers.
+fn describe(c: &mut Driver, ino: i64, path: &str, out: &mut BTreeMap<String, String>) {
+    let attr = read(c, "lookup", ino, &[b(false)])[1].as_list().unwrap()[1..].to_vec();
+    let mut text = format!("{attr:?} {:?}", read(c, "xattrs", ino, &[]));
+    if attr[0] == s("file") {
+        text += &format!("{:?}", blocks(c, ino));
+    } else if attr[0] == s("dir") {
+        for entry in items(&read(c, "readdir", ino, &[i(0), i(100)])[2]) {
+            let child = entry[2].as_list().unwrap()[0].as_int().unwrap();
+            describe(c, child, &format!("{path}/{}", entry[1]), out);
+        }
+    }
+    out.insert(path.to_owned(), text);
+}
+
+fn tree(c: &mut Driver, ino: i64) -> BTreeMap<String, String> {
+    let mut out = BTreeMap::new();
+    describe(c, ino, "", &mut out);
+    out
+}
+
+/// Makes a block of a file longer, as a client does: a shared block is replaced by a copy first.
+fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
+    let size = c.attr(a, cmd("acquire", ino, "", [])).size;
+    let old = blocks(c, ino).into_iter().find(|block| block[1] == offset);
+    let (block, generation, length) = match old {
+        None => {
+            let new = c.add_block(a, ino, offset);
+            (new.block, new.generation, 0)
+        }
+        Some([original, _, length]) => {
+            let unshare = cmd("unshare_block", ino, "", [i(original), none(), b(false)]);
+            let copy = Block::from(c.ok(a, unshare).as_slice());
+            c.ok(a, cmd("replace_block", ino, "", [i(copy.block), i(length)]));
+            (copy.block, copy.generation, length)
+        }
+    };
+    let length = BLOCK.min(length + more);
+    c.ok(
+        a,
+        last_commit(
+            ino,
+            size.max(offset + length),
+            &[(block, generation, length)],
+        ),
+    );
+}
+
+const DIRS: [&str; 5] = ["t", "t/a", "t/a/b", "u", "u/a"];
+
+/// A change that may fail.
+fn random_change(c: &mut Driver, random: &mut Random) -> Command {
+    let [here, there] = [(); 2].map(|()| DIRS[random.below(DIRS.len())]);
+    let [from, to] = [here, there].map(|dir| format!("{dir}/f{}", random.below(2)));
+    let [ino, other] = [&from, &to].map(|path| c.lookup(1, path, false).map_or(0, |attr| attr.ino));
+    let bytes = random.below(3 * BLOCK as usize) as i64;
+    match random.below(16) {
+        0..=2 => mkdir(1, here),
+        3..=5 => create(1, &from),
+        6 => unlink(1, &from),
+        7 => rename(1, &from, 1, &to),
+        8 => link(ino, 1, &to),
+        9 if here.len() > 1 && there.len() > 1 => exchange(1, here, 1, there),
+        10 if here.len() > 1 => remove_tree(1, here),
+        11 => resize(ino, bytes),
+        12 => setxattr(
+            ino,
+            "user.a",
+            (bytes % 3 > 0).then(|| Value::bytes(bytes.to_le_bytes())),
+            None,
+        ),
+        13 => clone(ino, other, 0, 0),
+        14 => chmod(ino, bytes % 0o777),
+        _ => exchange(1, &from, 1, &to),
+    }
+}
+
+#[test]
+fn snapshots_never_change_and_all_space_returns() {
+    for seed in 0..u64::from(cases().div_ceil(7)) {
+        let (mut c, mut a, nodes) = cluster(1, 1);
+        let (c, a, mut random) = (&mut c, &mut a, Random(seed));
+        c.batch(a, &DIRS.map(|dir| mkdir(1, dir)));
+        let mut taken = Vec::new();
+        for round in 0..10 {
+            for _ in 0..4 {
+                let changes = [(); 6].map(|()| random_change(c, &mut random));
+                c.batch(a, &changes);
+                let path = format!("{}/f{}", DIRS[random.below(DIRS.len())], random.below(2));
+                if let Ok(attr) = c.lookup(1, &path, false) {
+                    write(
+                        c,
+                        a,
+                        attr.ino,
+                        random.below(3) as i64 * BLOCK,
+                        1 + random.below(40_000) as i64,
+                    );
+                }
+            }
+            if let Ok(dir) = c.lookup(1, DIRS[random.below(DIRS.len())], false) {
+                let (name, live) = (format!("s{round}"), tree(c, dir.ino));
+                let top = take(c, a, &nodes, dir.ino, &name);
+                taken.push((dir.ino, name, top, live));
+            }
+            if random.below(3) == 0 && !taken.is_empty() {
+                let (dir, name, ..) = taken.remove(random.below(taken.len()));
+                c.ok(a, delete_snapshot(dir, &name));
+            }
+            pass(c, a, &nodes, 1);
+        }
+        while !taken.is_empty() {
+            for (_, name, top, live) in &taken {
+                assert_eq!(tree(c, *top), *live, "seed {seed}, snapshot {name}");
+            }
+            let (dir, name, ..) = taken.remove(random.below(taken.len()));
+            c.ok(a, delete_snapshot(dir, &name));
+            pass(c, a, &nodes, 2);
+        }
+        c.batch(a, &[remove_tree(1, "t"), remove_tree(1, "u")]);
+        pass(c, a, &nodes, 30);
+        for table in [
+            "block",
+            "block_ref",
+            "past_block",
+            "past_inode",
+            "past_dentry",
+            "snapshot_slot",
+        ] {
+            assert_eq!(c.rows(table).len(), 0, "seed {seed}, {table}");
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_waits_until_all_datanodes_that_answer_have_synced() {
+    let (mut c, mut a, nodes) = cluster(2, 3);
+    assert_eq!(c.err(&mut a, create_snapshot(1, "s")), "EAGAIN");
+    assert_eq!(
+        ["d1", "d2", "d3"].map(|conn| c.count_sent(conn, "request_sync")),
+        [1; 3]
+    );
+    assert_eq!(c.err(&mut a, create_with(1, "f", true, true, 0)), "EAGAIN");
+    report_sync(&mut c, &nodes[..2]);
+    for _ in 0..2 {
+        assert_eq!(c.err(&mut a, create_snapshot(1, "s")), "EAGAIN");
+        assert_eq!(
+            ["d1", "d2", "d3"].map(|conn| c.count_sent(conn, "request_sync")),
+            [0, 0, 1]
+        );
+        pass(&mut c, &a, &nodes[..2], 1);
+    }
+    c.ok(&mut a, create_snapshot(1, "s"));
+    // The next snapshot needs another sync.
+    for _ in 0..2 {
+        assert_eq!(c.err(&mut a, create_snapshot(1, "t")), "EAGAIN");
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_being_restored_cannot_be_deleted() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (top, mut restorer) = (take(&mut c, &mut a, &nodes, 1, "s"), c.client("bb"));
+    c.ok(&mut restorer, cmd("hold_snapshot", top, "", []));
+    assert_eq!(c.err(&mut a, delete_snapshot(1, "s")), "EBUSY");
+    pass(&mut c, &a, &nodes, 15);
+    c.ok(&mut a, delete_snapshot(1, "s"));
+    assert_eq!(c.err(&mut a, cmd("hold_snapshot", top, "", [])), "ENOENT");
+}
+
+#[test]
+fn a_clone_of_more_than_one_step_fails_if_its_source_changes() {
+    let (mut c, mut a, _) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    let [source, target] = ["source", "target"].map(|name| c.attr(a, create(1, name)).ino);
+    for block in [0, 1023, 1024, 2047] {
+        write(c, a, source, block * BLOCK, 100);
+    }
+    for block in [1, 1024, 3000] {
+        write(c, a, target, block * BLOCK, 7);
+    }
+    let attr = c.ok(a, clone(source, target, 0, 0))[1]
+        .as_list()
+        .unwrap()
+        .to_vec();
+    let contents = attr[15].as_int().unwrap();
+    c.ok(a, clone(source, target, contents, 1024));
+    assert_eq!(blocks(c, target), blocks(c, source));
+    assert_eq!(c.attr_of(target).unwrap().size, 2047 * BLOCK + 100);
+    write(c, a, source, 0, 1);
+    assert_eq!(c.err(a, clone(source, target, contents, 1024)), "ESTALE");
+}
+
+/// A schedule is due as soon as the cluster is back from a power failure, and so before the salvage.
+#[test]
+fn files_that_share_an_incomplete_block_are_salvaged() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    let (ino, ids) = file(c, a, "f", &nodes, &[100, 100]);
+    rejoin_with(c, &nodes[0], &[(ids[1], 1, 70)]);
+    let top = take(c, a, &nodes, 1, "s");
+    let before = tree(c, top);
+    run_salvage(c, a, &nodes, 34);
+    let mut losses = lost(c);
+    losses.sort_unstable();
+    assert_eq!(losses, [(ino, 0, 100, true), (ino, BLOCK + 70, 30, false)]);
+    assert_eq!(blocks(c, ino), [[ids[1], BLOCK, 70]]);
+
+    // The copy for a write comes from the short replica.
+    c.ok(a, cmd("acquire", ino, "", []));
+    c.ok(
+        a,
+        cmd("unshare_block", ino, "", [i(ids[1]), none(), b(true)]),
+    );
+    c.ok(a, cmd("release", ino, "", []));
+    run_salvage(c, a, &nodes, 34);
+    assert_eq!(
+        (tree(c, top), c.column("missing", 0)),
+        (before, ids.clone())
+    );
+
+    c.ok(a, delete_snapshot(1, "s"));
+    run_salvage(c, a, &nodes, 66);
+    assert_eq!(
+        (c.column("missing", 0), c.column("block", 4), lost(c).len()),
+        (vec![], vec![70], 2)
+    );
+}
+
+#[test]
+fn shared_blocks_are_repaired_and_drained() {
+    let (mut c, mut a, nodes) = cluster(2, 3);
+    let (c, a) = (&mut c, &mut a);
+    let (source, ids) = file(c, a, "f", &nodes[..1].to_vec(), &[100]);
+    let target = c.attr(a, create(1, "g")).ino;
+    c.ok(a, clone(source, target, 0, 0));
+    let copy = |c: &mut Driver, a: &Client| {
+        pass(c, a, &nodes, 12);
+        let (_, block, _, _, to) = c.copies().pop().expect("a copy");
+        let (conn, _) = nodes.iter().find(|(_, node)| *node == to).unwrap();
+        c.received(conn, to, &[(block, 1, 100)], &[]);
+        (block, to)
+    };
+    let (repaired, second) = copy(c, a);
+    c.ok(a, cmd("drain_datanode", 0, "", [i(second)]));
+    let (drained, third) = copy(c, a);
+    assert_eq!([repaired, drained], [ids[0]; 2]);
+    assert!(![nodes[0].1, second].contains(&third));
+}
