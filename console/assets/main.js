@@ -7,6 +7,7 @@ import { filesPage } from "./files.js";
 import { printable } from "./format.js";
 import { overviewPage } from "./overview.js";
 import { queryPage } from "./query.js";
+import { snapshotsPage } from "./snapshots.js";
 
 /**
  * @typedef {object} Context
@@ -21,6 +22,7 @@ const LOGIN_PREFIX = "#token=";
 const PAGES = [
   { path: "#/", title: "Cluster", render: overviewPage },
   { path: "#/files", title: "Files", render: filesPage },
+  { path: "#/snapshots", title: "Snapshots", render: snapshotsPage },
   { path: "#/query", title: "Query", render: queryPage },
   { path: "#/datanode", title: "DataNode", render: datanodePage, isUnlisted: true },
 ];

@@ -115,6 +115,21 @@ class BrowserTest(unittest.TestCase):
         view.get_by_role("link").click()
         expect(self.panel("Results")).to_contain_text("293.0 KiB")
 
+    def test_snapshots_are_listed_and_compared(self) -> None:
+        root, find = self.cluster.root, self.cluster.find
+        (root / "<b>old").write_text("12345")
+        self.cluster.run(f"snapshot create / first {find}")
+        (root / "<b>old").rename(root / "new")
+        self.cluster.run(f"snapshot create / second {find}")
+        (root / "new").unlink()
+        self.follow("Snapshots")
+        snapshots, changes = self.panel("Snapshots"), self.panel("Differences")
+        second = snapshots.get_by_role("row", name="second")
+        second.get_by_role("link", name="Since the previous").click()
+        expect(changes.get_by_role("row", name="renamed")).to_contain_text("/<b>old")
+        second.get_by_role("link", name="Until now").click()
+        expect(changes.get_by_role("row", name="deleted")).to_contain_text("/new")
+
     def test_new_files_appear_as_text_and_in_pages(self) -> None:
         self.follow("Files")
         entries = self.panel("Entries")

@@ -337,12 +337,17 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
     let mut up = Up::start(&env, &["--datanodes", "1"])?;
     let http = Http::of(&mut up.process)?;
     assert!(up.process.stdout()[0].starts_with("ready"));
+    up.boomfs(&["snapshot", "create", "/", "s"])?;
+    let id = up.boomfs(&["query", "--format", "csv", "? r(Id) :- snapshot(Id);"])?;
+    let id = id.lines().last().context("no snapshot")?;
     env.sh(
         &up.mount,
         "mkdir d && head -c 5000 /dev/zero >d/f && sync d/f",
     )?;
 
     let panels = [
+        ("$older", id),
+        ("$newer", id),
         ("$path", r#"\"/d\""#),
         ("$prefix", r#"\"\""#),
         ("$from", r#"\"\""#),
