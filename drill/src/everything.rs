@@ -19,6 +19,7 @@ mod model;
 mod processes;
 mod restore;
 mod run;
+mod snapshots;
 pub mod testbed;
 mod workload;
 
@@ -179,6 +180,7 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
             *run.counts.borrow_mut().faults.entry(name).or_default() += 1;
         }
         audit::metadata(&run).await?;
+        snapshots::delete_all(&run).await?;
         let digests = audit::digests(&run).await?;
         let counts = run.counts.take();
         Ok(Summary {

@@ -1,15 +1,15 @@
 //! The operations of the administrator. None of them may cost any data, whatever fault is in progress.
 
-use super::audit;
 use super::run::{ADMIN, QUOTA_DIR, Run, TOP_DIRS, at, partition_of};
 use super::testbed::{BLOCK_SIZE, Task};
+use super::{audit, snapshots};
 use anyhow::{Context, Result, anyhow};
 use boomfs_client::{Error, Ino, NodeId, Op, errno};
 
 /// The operations in one call of [`work`].
-const STEPS: usize = 3;
+const STEPS: usize = 4;
 /// The longest pause before an operation.
-const PAUSE_MS: usize = 400;
+const PAUSE_MS: usize = 300;
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// An operation returns false if it had nothing to do. An [`Error`] other than EINVAL is a failure that a fault or
@@ -28,6 +28,9 @@ const OPERATIONS: &[(&str, usize, Operation)] = &[
     ("resume", 1, |run| Box::pin(resume(run))),
     ("balance", 2, |run| Box::pin(balance(run))),
     ("undelete", 2, |run| Box::pin(undelete(run))),
+    ("snapshot", 3, |run| Box::pin(snapshots::take(run))),
+    ("restore-file", 2, |run| Box::pin(snapshots::restore(run))),
+    ("delete-snapshot", 1, |run| Box::pin(snapshots::delete(run))),
 ];
 
 /// Performs a few random operations.

@@ -24,7 +24,7 @@ pub enum Reader<'a> {
 }
 
 impl Reader<'_> {
-    async fn read(self, path: &str, len: usize) -> io::Result<Vec<u8>> {
+    pub async fn read(self, path: &str, len: usize) -> io::Result<Vec<u8>> {
         let client = match self {
             Reader::Mount(mount) => return mount.read(path.to_owned(), len).await,
             Reader::Library(client) => client,
@@ -121,7 +121,7 @@ async fn is_intact(run: &Run<'_>, readers: &[Reader<'_>], file: &File) -> Result
     Ok(true)
 }
 
-/// Reads the files of a model through a new client and all mounts. Returns those whose loss was reported.
+/// Reads the files and snapshots of a model through a new client and the mounts. Returns those whose loss was reported.
 pub async fn verify(run: &Run<'_>, model: &Model) -> Result<Vec<u64>> {
     let client = run.connect("audit").await?;
     let sessions: Vec<_> = (0..CLIENTS)
@@ -138,6 +138,12 @@ pub async fn verify(run: &Run<'_>, model: &Model) -> Result<Vec<u64>> {
         anyhow::Ok((!is_intact(run, &readers, file).await?).then_some(*id))
     };
     let lost = try_join_all(live.map(lost)).await?;
+    let few = Vec::from_iter(readers.iter().copied().skip(READERS - 1).take(2));
+    let past = model
+        .snapshots
+        .values()
+        .flat_map(|snapshot| snapshot.files.values());
+    try_join_all(past.map(|file| is_intact(run, &few, file))).await?;
     // The session expires if this fails.
     let _ = client.close().await;
     Ok(lost.into_iter().flatten().collect())

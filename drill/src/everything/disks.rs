@@ -4,6 +4,7 @@
 //! is *exposed* if one of its blocks has no valid replica on another DataNode or on the disk that comes next. From then
 //! on, the cluster must keep every other file readable, whatever the administrator does.
 
+use super::model::File;
 use super::run::{ADMIN, PARTITIONS, Run};
 use super::testbed::Node;
 use super::workload::{WORK_MS, work};
@@ -82,17 +83,24 @@ async fn take_down(run: &Run<'_>, node: Node, next: &Inventory) -> Result<BTreeS
     run.crash(node).await?;
     run.io.sleep(REPORTS).await;
     let query = format!(
-        "? r(Ino, Block, Generation) :- block(Block, Ino, Generation, _, Length), Length > 0,
-            Others := count<Node> {{ valid(Block, Node), Node != {} }}, Others == 0;",
+        "used(Block, Ino, true) :- block_file(Block, Ino); used(Block, Ino, false) :- past_block(Ino, Block: Block);
+        ? r(Ino, Block, Generation, Live) :- block(Block, _, Generation, _, Length), Length > 0,
+            Others := count<Node> {{ valid(Block, Node), Node != {} }}, Others == 0, used(Block, Ino, Live);",
         id.0
     );
     let mut exposed = BTreeSet::new();
     for partition in PARTITIONS {
-        let blocks: Vec<(u64, u64, u64)> = run.query(partition, &query).await?;
+        let blocks: Vec<(u64, u64, u64, bool)> = run.query(partition, &query).await?;
+        // The model does not know which of an inode's blocks a snapshot has.
+        for snapshot in run.model.borrow_mut().snapshots.values_mut() {
+            let is_safe = |file: &File| blocks.iter().all(|(ino, ..)| !file.inodes.contains(ino));
+            snapshot.files.retain(|_, file| is_safe(file));
+        }
         for (key, file) in &run.model.borrow().files {
             let is_unchanged = file.changed <= next.clock && file.contents.is_certain();
-            let is_destroyed = |(ino, block, generation): &(u64, u64, u64)| {
-                file.inodes.contains(ino)
+            let is_destroyed = |(ino, block, generation, is_live): &(u64, u64, u64, bool)| {
+                *is_live
+                    && file.inodes.contains(ino)
                     && !(is_unchanged && next.replicas.contains(&(*block, *generation)))
             };
             if blocks.iter().any(is_destroyed) {

@@ -4,9 +4,9 @@
 //! is attempted, which allows the old and the new contents, and again when its `fsync` returns, which allows only the
 //! new ones. An operation that fails or is interrupted therefore needs no further handling.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 /// The bytes of a cell. A cell lies within one chunk of a block, so a crash cannot tear it.
 pub const CELL: usize = 512;
@@ -77,6 +77,46 @@ impl Contents {
         self.max_len = len;
     }
 
+    /// Also allows what any write between this state and `later` may have left. `stamps` includes those of the writes.
+    pub fn allow_until(&mut self, later: &Contents, stamps: RangeInclusive<u64>) {
+        self.max_len = self.max_len.max(later.max_len);
+        for allowed in &mut self.cells {
+            allowed.extend(stamps.clone());
+        }
+    }
+
+    /// Also allows the contents of another file, which is about to replace these.
+    pub fn begin_restore(&mut self, source: &Contents) {
+        self.cells.truncate(source.cells.len());
+        self.max_len = self.max_len.max(source.max_len);
+        for (allowed, more) in self.cells.iter_mut().zip(&source.cells) {
+            allowed.extend(more);
+        }
+    }
+
+    /// The bytes to read for [`Contents::pin`].
+    pub fn max_bytes(&self) -> usize {
+        self.max_len * CELL
+    }
+
+    /// Allows only `data` from now on, synced or not. It must be the whole file.
+    ///
+    /// # Errors
+    /// The data was not allowed before.
+    pub fn pin(&mut self, data: &[u8]) -> Result<()> {
+        let synced = data
+            .get(..self.cells.len() * CELL)
+            .context("the file is too short")?;
+        self.check(synced)?;
+        let stamp = |(index, cell): (usize, &[u8])| {
+            let stamp = u64::from_le_bytes(*cell.first_chunk()?);
+            (encode(stamp, index..index + 1) == cell).then(|| vec![stamp])
+        };
+        self.cells = data.chunks(CELL).enumerate().map_while(stamp).collect();
+        self.max_len = data.len().div_ceil(CELL);
+        Ok(())
+    }
+
     /// Compares the result of reading [`Contents::read_len`] bytes.
     ///
     /// # Errors
@@ -136,10 +176,22 @@ impl File {
     }
 }
 
+/// A snapshot whose creation was acknowledged.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub dir: &'static str,
+    /// The files that it must have, with their paths in it. The keys and inodes are those of the live files.
+    pub files: BTreeMap<u64, File>,
+}
+
 /// All files, by the stamp of their first write.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub files: BTreeMap<u64, File>,
+    /// By the stamp in their names.
+    pub snapshots: BTreeMap<u64, Snapshot>,
+    /// For each directory, the last stamp at which a snapshot of it may have been taken.
+    pub last_snapshot: BTreeMap<&'static str, u64>,
     /// The last stamp.
     pub clock: u64,
 }
@@ -151,12 +203,30 @@ impl Model {
         self.clock
     }
 
-    /// The state after the metadata of the files that match `restored` has gone back to the time of `backup`. A file
-    /// then has its earlier name and length, and its latest data. Nothing is promised for a file whose blocks may have
-    /// been freed since, or for the restored trash.
-    pub fn rolled_back(&self, backup: &Model, restored: impl Fn(&File) -> bool) -> Model {
+    /// Whether a write to a file may put a copy in the place of a block.
+    fn may_be_shared(&self, id: u64, file: &File) -> bool {
+        let mut dirs = self.last_snapshot.iter();
+        dirs.any(|(dir, last)| file.path().starts_with(dir) && id < *last)
+    }
+
+    /// Takes the state of the paths that match `taken` from another model.
+    pub fn adopt(&mut self, mut other: Model, taken: impl Fn(&str) -> bool) {
+        self.files.retain(|_, file| !taken(&file.path()));
+        other.files.retain(|_, file| taken(&file.path()));
+        self.files.extend(other.files);
+        self.snapshots.retain(|_, snapshot| !taken(snapshot.dir));
+        other.snapshots.retain(|_, snapshot| taken(snapshot.dir));
+        self.snapshots.extend(other.snapshots);
+    }
+
+    /// The state after the metadata of the paths that match `restored` has gone back to the time of `backup`. A file
+    /// then has its earlier name and length, and its latest data. Nothing is promised for a file or snapshot whose
+    /// blocks may have been freed since, or for the restored trash.
+    pub fn rolled_back(&self, backup: &Model, restored: impl Fn(&str) -> bool) -> Model {
+        let mut snapshots = self.snapshots.clone();
+        snapshots.retain(|stamp, one| !restored(one.dir) || backup.snapshots.contains_key(stamp));
         let after_restore = |(id, file): (&u64, &File)| {
-            if !restored(file) {
+            if !restored(&file.path()) {
                 return Some((*id, file.clone()));
             }
             let old = backup.files.get(id).filter(|old| !old.trashed)?;
@@ -167,10 +237,16 @@ impl Model {
             new.history.push("restored from a backup".to_owned());
             new.contents.cells.clone_from(&file.contents.cells);
             new.contents.cells.truncate(old.contents.synced());
-            (file.shrunk <= backup.clock).then_some((*id, new))
+            let freed = match self.may_be_shared(*id, file) {
+                true => file.changed,
+                false => file.shrunk,
+            };
+            (freed <= backup.clock).then_some((*id, new))
         };
         Model {
             files: self.files.iter().filter_map(after_restore).collect(),
+            snapshots,
+            last_snapshot: self.last_snapshot.clone(),
             clock: self.clock,
         }
     }

@@ -1,7 +1,7 @@
 //! The loss of all NameNodes of a partition, and its restore from a backup.
 
 use super::model::Model;
-use super::run::{ADMIN, CLIENTS, Run, partition_of};
+use super::run::{ADMIN, CLIENTS, Run, partition_at};
 use super::testbed::Node;
 use super::workload::work;
 use super::{admin, audit, members};
@@ -50,7 +50,7 @@ async fn review(run: &Run<'_>, partition: u32, backup: &Model) -> Result<()> {
     let model = run
         .model
         .borrow()
-        .rolled_back(backup, |file| partition_of(file) == partition);
+        .rolled_back(backup, |path| partition_at(path) == partition);
     run.model.replace(model);
     admin::work(run).await?;
     for _ in 0..2 {
@@ -98,20 +98,13 @@ pub async fn change_backup(run: &Run<'_>) -> Result<()> {
     let older = back_up(run, partition, "older").await?;
     work(run).await?;
     work(run).await?;
-    let mut later = back_up(run, partition, "later").await?;
+    let later = back_up(run, partition, "later").await?;
     restore(run, partition, "older").await?;
     review(run, partition, &older).await?;
     restore(run, partition, "later").await?;
     // The other partition keeps what happened to it during the review.
-    later
-        .files
-        .retain(|_, file| partition_of(file) == partition);
-    {
-        let mut model = run.model.borrow_mut();
-        model
-            .files
-            .retain(|_, file| partition_of(file) != partition);
-        model.files.extend(later.files);
-    }
+    run.model
+        .borrow_mut()
+        .adopt(later, |path| partition_at(path) == partition);
     finish(run, partition, namenodes).await
 }

@@ -41,7 +41,11 @@ pub fn at(path: &str) -> At {
 }
 
 pub fn partition_of(file: &File) -> u32 {
-    u32::from(file.path().starts_with(PARTITION_DIR))
+    partition_at(&file.path())
+}
+
+pub fn partition_at(path: &str) -> u32 {
+    u32::from(path.starts_with(PARTITION_DIR))
 }
 
 /// A mounted client.

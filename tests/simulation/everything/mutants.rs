@@ -117,3 +117,18 @@ fn reads_from_a_rolled_back_replica_are_found() -> Result<()> {
     }
     .is_killed()
 }
+
+#[test]
+fn a_write_to_a_block_of_a_snapshot_is_found() -> Result<()> {
+    Mutant {
+        edits: &[(
+            "newest_containing(File, Last), Block - Last < 0;",
+            "newest_containing(File, Last), Block + Last < 0;",
+        )],
+        fault: "crash-client",
+        replication: 1,
+        symptom: ".snapshot/",
+        seed: 1,
+    }
+    .is_killed()
+}
