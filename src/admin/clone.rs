@@ -4,13 +4,17 @@
 use crate::options::RemotePath;
 use anyhow::Context;
 use boomfs_client::{
-    At, Attr, Caller, Client, CreateFile, Ino, Kind, Name, SetAttr, SetTime, errno,
+    At, Attr, Caller, Client, CreateFile, Error, Ino, Kind, Name, SetAttr, SetTime, errno,
 };
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The files that are cloned at once.
 const CONCURRENT: usize = 128;
+/// How often, and after what pause, the items that exceed a quota are tried again without any of them fitting.
+const QUOTA_ATTEMPTS: usize = 4;
+const QUOTA_PAUSE: Duration = Duration::from_secs(1);
 
 /// One name that must become like `source`.
 struct Item {
@@ -19,6 +23,33 @@ struct Item {
     /// What the name is now.
     existing: Option<Attr>,
     path: RemotePath,
+}
+
+/// The progress of [`Cloner::mirror`].
+#[derive(Default)]
+struct Walk {
+    changed: u64,
+    /// Each directory of the source, and what it has become.
+    directories: Vec<(Attr, Ino, RemotePath)>,
+    /// The inodes that files with several names have become.
+    linked: HashMap<Ino, Ino>,
+    /// An item that exceeds a quota may fit later: other entries are yet to be removed, or are freed in the background.
+    may_free_space: bool,
+    over_quota: Vec<Item>,
+}
+
+impl Walk {
+    fn record(&mut self, item: Item, changed: anyhow::Result<u64>) -> anyhow::Result<()> {
+        let is_over_quota = |error: &Error| error.errno() == errno::EDQUOT;
+        match changed {
+            Ok(count) => self.changed += count,
+            Err(why) if self.may_free_space && why.downcast_ref().is_some_and(is_over_quota) => {
+                self.over_quota.push(item);
+            }
+            Err(why) => return Err(why.context(item.path.to_string())),
+        }
+        Ok(())
+    }
 }
 
 /// A client, and the identity that its requests carry.
@@ -42,42 +73,78 @@ fn inode(base: Ino) -> At {
 impl Cloner {
     /// Makes `path` a copy of `source`, and deletes what the source lacks. Returns the number of entries changed.
     pub async fn mirror(&self, source: Attr, path: &RemotePath) -> anyhow::Result<u64> {
-        let existing = match self.client.lookup(&self.caller, &path.at(), false).await {
-            Err(error) if error.errno() == errno::ENOENT => None,
-            found => Some(found.with_context(|| path.to_string())?),
-        };
-        let mut left = vec![Item {
+        let top = Item {
             source,
             at: path.at(),
-            existing,
+            existing: self
+                .find(&path.at())
+                .await
+                .with_context(|| path.to_string())?,
             path: path.clone(),
-        }];
-        let (mut running, mut changed) = (JoinSet::new(), 0);
-        let (mut directories, mut linked) = (Vec::new(), HashMap::new());
-        while let Some(item) = left.pop() {
-            let context = item.path.to_string();
-            if item.source.kind == Kind::Dir {
-                let (ino, removed) = self.directory(&item, &mut left).await.context(context)?;
-                changed += removed + u64::from(item.existing.is_none_or(|old| old.ino != ino));
-                directories.push((item.source, ino, item.path));
-            } else if item.source.nlink > 1 {
-                changed += u64::from(self.linked(&item, &mut linked).await.context(context)?);
+        };
+        let mut walk = Walk {
+            may_free_space: top.existing.is_some(),
+            ..Walk::default()
+        };
+        self.visit(&mut walk, vec![top]).await?;
+        let mut attempts = 0;
+        while !walk.over_quota.is_empty() {
+            tokio::time::sleep(QUOTA_PAUSE).await;
+            let (mut items, before) = (std::mem::take(&mut walk.over_quota), walk.changed);
+            for item in &mut items {
+                item.existing = self.find(&item.at).await?;
+            }
+            walk.may_free_space = attempts < QUOTA_ATTEMPTS;
+            self.visit(&mut walk, items).await?;
+            attempts = if walk.changed > before {
+                0
             } else {
-                let cloner = self.clone();
-                running.spawn(async move { cloner.file(&item).await.context(context) });
-            }
-            while running.len() >= CONCURRENT || left.is_empty() && !running.is_empty() {
-                if let Some(done) = running.join_next().await {
-                    changed += u64::from(done??.1);
-                }
-            }
+                attempts + 1
+            };
         }
         // Last, because new entries change the times, and a mode may forbid them.
-        for (source, ino, path) in directories.iter().rev() {
+        for (source, ino, path) in walk.directories.iter().rev() {
             let set = self.attributes(source, *ino).await;
             set.with_context(|| path.to_string())?;
         }
-        Ok(changed)
+        Ok(walk.changed)
+    }
+
+    async fn find(&self, at: &At) -> anyhow::Result<Option<Attr>> {
+        match self.client.lookup(&self.caller, at, false).await {
+            Err(error) if error.errno() == errno::ENOENT => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    /// Handles items and all that is below them.
+    async fn visit(&self, walk: &mut Walk, mut left: Vec<Item>) -> anyhow::Result<()> {
+        let mut running = JoinSet::new();
+        while let Some(item) = left.pop() {
+            if item.source.kind == Kind::Dir {
+                let changed = self
+                    .directory(&item, &mut left)
+                    .await
+                    .map(|(ino, removed)| {
+                        walk.directories
+                            .push((item.source.clone(), ino, item.path.clone()));
+                        removed + u64::from(item.existing.as_ref().is_none_or(|old| old.ino != ino))
+                    });
+                walk.record(item, changed)?;
+            } else if item.source.nlink > 1 {
+                let changed = self.linked(&item, &mut walk.linked).await;
+                walk.record(item, changed.map(u64::from))?;
+            } else {
+                let cloner = self.clone();
+                running.spawn(async move { (cloner.file(&item).await, item) });
+            }
+            while running.len() >= CONCURRENT || left.is_empty() && !running.is_empty() {
+                if let Some((done, item)) = running.join_next().await.transpose()? {
+                    walk.record(item, done.map(|(_, is_changed)| u64::from(is_changed)))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn entries(&self, dir: Ino) -> anyhow::Result<BTreeMap<Name, Attr>> {

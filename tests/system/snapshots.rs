@@ -2,7 +2,7 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Mounts, Numbers, Process, TestEnv, eventually};
+use boomfs_tests::{Mounts, Numbers, Process, TestEnv, Up, eventually};
 use rustix::process::Signal;
 use std::path::Path;
 use std::process::Command;
@@ -303,4 +303,42 @@ fn a_paused_writer_fails_a_snapshot_and_is_fenced_once_its_session_has_expired()
     run(&["fsck"])?.ok()?;
     mounts.kill(0)?;
     mounts.stop()
+}
+
+#[test]
+fn a_restore_fits_its_quota_and_clones_stay_in_their_partition() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--partition", "/part"])?;
+    let refusal = |args: &[&str]| -> Result<String> {
+        Ok(format!(
+            "{:#}",
+            up.boomfs(args).err().context("it succeeded")?
+        ))
+    };
+    up.boomfs(&["trash", "enable", "--keep", "1h"])?;
+    let dir = up.mount.join("part/d");
+    env.sh(&up.mount, "mkdir -p part/d/old; seq 100000 >part/d/old/f")?;
+    up.boomfs(&["quota", "/part/d", "--bytes", "1M"])?;
+    let before = describe(&env, &dir)?;
+    up.boomfs(&["snapshot", "create", "/part", "s"])?;
+    env.sh(&dir, "mv old new; echo more >>new/f")?;
+    up.boomfs(&["snapshot", "restore", "/part/d", "s"])?;
+    until("the restored tree", || Ok(describe(&env, &dir)? == before))?;
+
+    assert!(refusal(&["snapshot", "create", "/", "s"])?.contains("cannot span partitions"));
+    let clone = env.boomfs(&["fs", "--data", "data", "clone", "/part/d", "/copy"])?;
+    assert!(
+        clone.stderr.contains("another partition"),
+        "{}",
+        clone.stderr
+    );
+    assert_eq!(env.sh(&up.mount, "ls")?, "part\n");
+    // These would otherwise describe the present, or nothing.
+    let query = "at_snapshot(1); ? file(Path, _, _);";
+    assert!(refusal(&["query", query])?.contains("--partition"));
+    assert!(
+        refusal(&["query", "--partition", "/part", query])?.contains("no snapshot with the ID 1")
+    );
+    up.stop()
 }

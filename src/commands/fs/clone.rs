@@ -4,7 +4,7 @@ use super::tree::{Tree, below};
 use crate::admin::clone::Cloner;
 use crate::options::RemotePath;
 use anyhow::{bail, ensure};
-use boomfs_client::{Ino, Kind};
+use boomfs_client::{Client, Ino, Kind};
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -16,6 +16,11 @@ pub struct Args {
     target: RemotePath,
 }
 
+async fn partition_of(client: &Client, ino: Ino) -> anyhow::Result<Option<u32>> {
+    let scope = client.select_inode(ino).await?.scope().await?;
+    Ok(scope.first().map(|(partition, _)| partition.number))
+}
+
 /// Makes a writable copy that shares the blocks of its source.
 pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<()> {
     let top = tree.lookup(source, true).await?;
@@ -24,6 +29,10 @@ pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<
     }
     let (client, caller) = (tree.client.clone(), tree.caller.clone());
     let mut above = tree.lookup(&target.parent(), true).await?.ino;
+    ensure!(
+        partition_of(&client, top.ino).await? == partition_of(&client, above).await?,
+        "cannot clone {source} to {target}, which is in another partition; copy it instead"
+    );
     loop {
         ensure!(above != top.ino, "cannot clone {source} into itself");
         if top.kind != Kind::Dir || above == Ino::ROOT {
