@@ -2,14 +2,15 @@
 //!
 //! `populate ADDR tree FILES` creates the tree that `benches/queries.py` describes, and `populate ADDR empty FILES` the
 //! same names as empty files. `populate ADDR churn SECONDS` creates and deletes files as fast as it can, and prints the
-//! commands per second.
+//! commands per second. `populate ADDR create|chmod|rename|delete FIRST-END` changes the files of the directories
+//! `/dFIRST` to before `/dEND`, and prints the same.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 use anyhow::{Context, Result, bail};
 use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
 use boomfs_io::trust::Keys;
 use boomfs_io::{Io, keyring};
-use boomfs_wire::{Ino, Op, SetTime};
+use boomfs_wire::{Ino, Op, ReadOp, SetTime};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -28,13 +29,14 @@ async fn directory(load: &mut Load, parent: Ino, name: String) -> Result<Ino> {
 }
 
 fn creates(dir: Ino) -> impl Iterator<Item = Op> {
-    (0..PER_DIRECTORY).map(move |number| {
-        let mut op = create(dir, name(number));
-        if let Op::Create { lease, .. } = &mut op {
-            *lease = false;
-        }
-        op
-    })
+    (0..PER_DIRECTORY).map(move |number| closed(create(dir, name(number))))
+}
+
+fn closed(mut op: Op) -> Op {
+    if let Op::Create { lease, .. } = &mut op {
+        *lease = false;
+    }
+    op
 }
 
 async fn tree(load: &mut Load, files: u64, empty: bool) -> Result<()> {
@@ -104,17 +106,63 @@ async fn churn(load: &mut Load, seconds: u64) -> Result<()> {
     Ok(())
 }
 
+/// Makes one change for each file of a range of directories. `delete` must follow `rename`.
+async fn change(load: &mut Load, task: &str, range: &str) -> Result<()> {
+    let (first, end) = range.split_once('-').context("expected FIRST-END")?;
+    let lookup = |number: u64| {
+        let at = at(Ino::ROOT, format!("d{number}"));
+        Operation::Read(ReadOp::Lookup { at, follow: false })
+    };
+    let (dirs, _) = load
+        .run((first.parse()?..end.parse()?).map(lookup).collect(), 1)
+        .await?;
+    let dirs: Vec<Ino> = dirs.iter().map(ino).collect::<Result<_>>()?;
+    let one = |number: u64, dir: Ino| {
+        let renamed = at(dir, format!("renamed-{number}"));
+        Operation::Command(match task {
+            "create" => closed(create(dir, format!("new-{}-{number}", std::process::id()))),
+            "chmod" => Op::SetAttr {
+                at: at(dir, name(number)),
+                mode: Some(0o600 | (std::process::id() % 64)),
+                uid: None,
+                gid: None,
+                size: None,
+                atime: None,
+                mtime: None,
+            },
+            "rename" => Op::Rename {
+                from: at(dir, name(number)),
+                to: renamed,
+                no_replace: false,
+                exchange: false,
+            },
+            _ => Op::Unlink { at: renamed },
+        })
+    };
+    let commands =
+        (0..PER_DIRECTORY).flat_map(|number| dirs.iter().map(move |dir| one(number, *dir)));
+    let (commands, start) = (commands.collect(), Instant::now());
+    let done = load.run(commands, 64).await?.0.len();
+    println!("{:.0}", done as f64 / start.elapsed().as_secs_f64());
+    Ok(())
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().collect();
     let [_, addr, task, amount] = args.as_slice() else {
-        bail!("usage: populate ADDR tree|empty FILES | populate ADDR churn SECONDS");
+        bail!(
+            "usage: populate ADDR tree|empty FILES | populate ADDR churn SECONDS | populate ADDR CHANGE FIRST-END"
+        );
     };
     let keys = Keys::new(&keyring::read_all(&keyring::default_dir())?)?;
     let mut load = Load::connect(&Io::real().with_keys(Arc::new(keys)), addr).await?;
     match task.as_str() {
         "tree" | "empty" => tree(&mut load, amount.parse()?, task == "empty").await,
         "churn" => churn(&mut load, amount.parse()?).await,
-        other => bail!("unknown task {other}; use tree, empty or churn"),
+        "create" | "chmod" | "rename" | "delete" => change(&mut load, task, amount).await,
+        other => {
+            bail!("unknown task {other}; use tree, empty, churn, create, chmod, rename or delete")
+        }
     }
 }
