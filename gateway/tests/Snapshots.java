@@ -54,6 +54,9 @@ public class Snapshots {
     print(web, "/snap/.snapshot/b");
     print(hdfs.getSnapshotDiffReport(dir, "a", "b"));
     print(web.getSnapshotDiffReport(dir, "b", "a"));
+    if (!hdfs.getSnapshotDiffReport(dir, "", "").getDiffList().isEmpty()) {
+      throw new AssertionError("the present differs from itself");
+    }
     hdfs.deleteSnapshot(dir, "a");
     web.deleteSnapshot(dir, "b");
     hdfs.disallowSnapshot(dir);

@@ -99,6 +99,18 @@ pub async fn diff(
         id.ok_or_else(|| Exception::new(class::SNAPSHOT, why()))
     };
     let (first, second) = (id(from)?, id(to)?);
+    let reply = |entries| DiffReply {
+        report: DiffReport {
+            path: path.clone(),
+            from: from.clone(),
+            to: to.clone(),
+            entries,
+        },
+    };
+    // A query cannot compare the present with itself.
+    if first == second {
+        return Ok(reply(Vec::new()));
+    }
     let (older, newer) = (first.min(second), first.max(second));
     let Caller { uid, gid, groups } = call.caller();
     let compare = format!("compare_snapshots({older}, {newer});");
@@ -131,20 +143,8 @@ pub async fn diff(
             new_path: new.map(|new| relative(new)),
         }
     };
-    let entries = rows(&partition, &changes)
-        .await?
-        .iter()
-        .map(entry)
-        .collect();
-    let (path, from, to) = (path.clone(), from.clone(), to.clone());
-    Ok(DiffReply {
-        report: DiffReport {
-            path,
-            from,
-            to,
-            entries,
-        },
-    })
+    let changes = rows(&partition, &changes).await?;
+    Ok(reply(changes.iter().map(entry).collect()))
 }
 
 /// The directories whose snapshots the user may manage.
