@@ -217,8 +217,13 @@ impl<'s> Tables<'s> {
     /// Calls a function of the program.
     pub fn call(&self, function: usize, args: &[B<'_>]) -> Option<B<'_>> {
         let function = self.state.functions().get(function)?;
-        let args: Vec<Ev<'_>> = args.iter().map(|arg| Ev::Ref(arg)).collect();
-        let value = apply(function, &args).ok()?;
+        let value = match *args {
+            [a] => apply(function, &[Ev::Ref(a)]),
+            [a, b] => apply(function, &[a, b].map(Ev::Ref)),
+            [a, b, c] => apply(function, &[a, b, c].map(Ev::Ref)),
+            _ => apply(function, &Vec::from_iter(args.iter().copied().map(Ev::Ref))),
+        };
+        let value = value.ok()?;
         Some(value.with(|bytes| -> B<'_> { self.arena.alloc_slice_copy(bytes) }))
     }
 }

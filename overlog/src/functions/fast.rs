@@ -30,6 +30,8 @@ pub fn of(name: &str) -> Option<Fast> {
         "tail" => tail,
         "slice" => slice,
         "put" => put,
+        "sort" | "unique" => at_most_one,
+        "int" => int,
         "min" => min,
         "max" => max,
         "band" => band,
@@ -166,6 +168,17 @@ fn put<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     out.extend_from_slice(l.get(1 + before + old.len()..)?);
     // The general implementation handles results near the limit.
     (out.len() < MAX_BYTES).then_some(Ev::Own(out))
+}
+
+/// A list with at most one element is sorted, and has no duplicates.
+fn at_most_one<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
+    let [Ev::Ref(l)] = args else { return None };
+    (packed::is_list(l) && packed::list_items(l).nth(1).is_none()).then_some(Ev::Ref(l))
+}
+
+fn int<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
+    let [x] = args else { return None };
+    x.int().map(Ev::Int)
 }
 
 fn min<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {

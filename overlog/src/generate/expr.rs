@@ -187,6 +187,11 @@ impl Function<'_> {
                 let (a, b) = (self.expr_as(a, Ty::Int), self.expr_as(b, Ty::Int));
                 (format!("({a} {sign} {b})"), Ty::Int)
             }
+            (name @ ("shl" | "shr"), [a, b]) => {
+                let (a, b) = (self.expr_as(a, Ty::Int), self.expr_as(b, Ty::Int));
+                let distance = format!("u32::try_from({b}).ok()?");
+                (format!("i64::checked_{name}({a}, {distance})?"), Ty::Int)
+            }
             ("min" | "max", [a, b]) => {
                 let ((x, tx), (y, ty)) = (self.expr(a), self.expr(b));
                 let want = if tx == ty { tx } else { Ty::ANY };

@@ -143,7 +143,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
     let got = node.rows(program.find("got").unwrap()).unwrap();
     let how: BTreeSet<String> = got.iter().map(|r| r.values()[0].to_string()).collect();
     // All rules but the one that asks for what is not there.
-    assert_eq!(how.len(), 13, "{how:?}");
+    assert_eq!(how.len(), 14, "{how:?}");
 }
 
 #[test]
