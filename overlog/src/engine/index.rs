@@ -35,17 +35,14 @@ impl Snapshot {
     /// The row that [`Snapshot::locate`] has found.
     #[inline]
     pub(crate) fn found(&self, Found(place): Found) -> (&[u8], &[u8]) {
-        match place {
-            (RECENT, change, _) => self.recent.change(change),
-            _ => self.row(place),
-        }
+        self.row(place)
     }
 
     /// Like [`Snapshot::point`], without borrowing the row.
     pub(crate) fn locate(&self, point: &Point<'_>) -> Option<Found> {
         let identity = hash(point.prefix.get(..point.identity)?);
         if let Some(known) = self.recent.point(identity, point) {
-            return known.map(|change| Found((RECENT, change, 0)));
+            return known.map(|change| Found((UNSORTED, change, 0)));
         }
         let key = match point.key {
             Some(key) if key != point.identity => hash(point.prefix.get(..key)?),
@@ -101,6 +98,7 @@ impl Snapshot {
     fn row(&self, (batch, key, val): Place) -> (&[u8], &[u8]) {
         match self.batches.get(batch) {
             Some(b) => (b.storage.keys.index(key), b.storage.vals.get_abs(val)),
+            None if batch == UNSORTED => self.recent.change(key),
             None => self.recent.row(key),
         }
     }
@@ -109,6 +107,7 @@ impl Snapshot {
     fn multiplicity(&self, (batch, key, val): Place) -> Diff {
         match self.batches.get(batch) {
             Some(b) => multiplicity(b, val),
+            None if batch == UNSORTED => self.recent.diff(key),
             None => self.recent.multiplicity(key),
         }
     }
@@ -188,13 +187,14 @@ impl Seek {
     }
 }
 
-/// The batch number that stands for the recent updates.
+/// The batch numbers that stand for the recent updates: in row order, and in arrival order.
 const RECENT: usize = usize::MAX;
+const UNSORTED: usize = usize::MAX - 1;
 
 /// A row: which batch, the place of its key, the place of its value.
 type Place = (usize, usize, usize);
 
-/// The result of a point lookup. Recent updates are numbered in arrival order, so that they need not be sorted.
+/// The result of a point lookup.
 #[derive(Clone, Copy)]
 pub(crate) struct Found(Place);
 
@@ -209,6 +209,16 @@ struct Part {
 }
 
 impl Part {
+    fn recent(batch: usize, key: usize, key_end: usize) -> Part {
+        Part {
+            batch,
+            key,
+            key_end,
+            val: 0,
+            val_end: 0,
+        }
+    }
+
     fn place(&self) -> Place {
         (self.batch, self.key, self.val)
     }
@@ -246,21 +256,35 @@ impl Cursor {
         self.parts.clear();
         self.key_columns = key_columns;
         (self.is_sorted, self.alone_until, self.deleted) = (false, 0, 0);
+        let (seek, recent) = (&self.seek, &*snapshot.recent);
+        let (key, rest) = seek.split(key_columns);
+        let key = key.map(|key| (hash(key), key));
         for (at, batch) in snapshot.batches.iter().enumerate() {
             let last = (self.at.0 == at).then_some(self.at.1);
-            if let Some(part) = position(batch, at, key_columns, &self.seek, last) {
-                self.parts.push(part);
-            }
+            let part = match key {
+                Some(key) => position_vals(batch, at, key, rest, seek),
+                None => position_keys(batch, at, seek, last),
+            };
+            let part = part.filter(|p| p.key < p.key_end && p.val < p.val_end);
+            let part = part.filter(|p| self.within(snapshot, p.place()));
+            self.parts.extend(part);
         }
-        let (start, end) = position_recent(&snapshot.recent, key_columns, &self.seek);
+        let add_change = |at: usize| {
+            let (row, low) = (recent.change(at), seek.low.as_ref());
+            if row.1.starts_with(rest)
+                && low.is_none_or(|(low, excluded)| !before_low(row.1, rest, low, *excluded))
+                && within(row, key_columns, seek)
+            {
+                self.parts.push(Part::recent(UNSORTED, at, at + 1));
+            }
+        };
+        if recent.rows() == 0 || key.is_some_and(|(hash, key)| recent.of_key(hash, key, add_change))
+        {
+            return;
+        }
+        let (start, end) = position_recent(recent, key_columns, seek);
         if start < end && self.within(snapshot, (RECENT, start, 0)) {
-            self.parts.push(Part {
-                batch: RECENT,
-                key: start,
-                key_end: end,
-                val: 0,
-                val_end: 0,
-            });
+            self.parts.push(Part::recent(RECENT, start, end));
         }
     }
 
@@ -502,31 +526,6 @@ fn against(row: &[u8], bound: &[u8]) -> Ordering {
     }
 }
 
-/// `last` is the key of this batch that the cursor returned last.
-fn position(
-    batch: &Batch<Tick>,
-    at: usize,
-    key_columns: usize,
-    seek: &Seek,
-    last: Option<usize>,
-) -> Option<Part> {
-    if seek.columns < key_columns {
-        position_keys(batch, at, seek, last)
-    } else {
-        position_vals(batch, at, key_columns, seek)
-    }
-    .filter(|p| p.key < p.key_end && p.val < p.val_end)
-    .filter(|p| {
-        let row = || {
-            (
-                batch.storage.keys.index(p.key),
-                batch.storage.vals.get_abs(p.val),
-            )
-        };
-        seek.high.is_none() || within(row(), key_columns, seek)
-    })
-}
-
 /// Where the rows that a seek is for start and end among recent changes, in their order.
 fn position_recent(recent: &Recent, key_columns: usize, seek: &Seek) -> (usize, usize) {
     let (key, rest) = seek.split(key_columns);
@@ -552,7 +551,7 @@ fn position_recent(recent: &Recent, key_columns: usize, seek: &Seek) -> (usize, 
     (start, end)
 }
 
-/// The prefix and the range lie within the key.
+/// The prefix and the range lie within the key. `last` is the key of this batch that the cursor returned last.
 fn position_keys(batch: &Batch<Tick>, at: usize, seek: &Seek, last: Option<usize>) -> Option<Part> {
     let keys = &batch.storage.keys;
     let prefix = seek.prefix.as_slice();
@@ -587,10 +586,14 @@ fn position_keys(batch: &Batch<Tick>, at: usize, seek: &Seek, last: Option<usize
 }
 
 /// The prefix fixes the key; what is left of it and the range lie within the value.
-fn position_vals(batch: &Batch<Tick>, at: usize, key_columns: usize, seek: &Seek) -> Option<Part> {
-    let (key, rest) = seek.split(key_columns);
-    let key = key?;
-    let k = batch.storage.keys.find(hash(key), key)?;
+fn position_vals(
+    batch: &Batch<Tick>,
+    at: usize,
+    (hash, key): (u64, &[u8]),
+    rest: &[u8],
+    seek: &Seek,
+) -> Option<Part> {
+    let k = batch.storage.keys.find(hash, key)?;
     let vals = &batch.storage.vals;
     let (low, high) = vals.bounds(k);
     let start = match &seek.low {

@@ -6,7 +6,8 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use std::cell::{OnceCell, RefCell};
 
-/// Changes that are not in a batch yet. They are hashed by their unique prefix and sorted only when a scan needs them.
+/// Changes that are not in a batch yet. They are hashed by their unique prefix. Only when a scan needs it are they also
+/// hashed by their key, or sorted.
 #[derive(Clone, Default)]
 pub struct Recent {
     /// Rows in the arrangement's column order.
@@ -17,6 +18,7 @@ pub struct Recent {
     live: usize,
     /// The newest change for each hash of a unique prefix.
     newest: HashTable<usize>,
+    by_key: RefCell<KeyChains>,
     /// The indexes of live changes in row order, computed on demand.
     order: OnceCell<Vec<usize>>,
     /// The previous `order`. It covers the first `ordered` changes, including those now in `gone`.
@@ -39,6 +41,28 @@ struct Changed {
     /// The previous change with the same hash.
     earlier: usize,
 }
+
+/// The first `earlier.len()` changes by the hash of their key, including those that canceled out.
+#[derive(Clone, Default)]
+struct KeyChains {
+    /// Each hash, with its newest change and its number of changes.
+    newest: HashTable<(u64, usize, usize)>,
+    /// The previous change with the same hash.
+    earlier: Vec<usize>,
+}
+
+impl KeyChains {
+    fn push(&mut self, hash: u64) {
+        let entry = self.newest.entry(hash, |c| c.0 == hash, |c| c.0);
+        let (_, newest, count) = entry.or_insert((hash, NONE, 0)).into_mut();
+        let earlier = std::mem::replace(newest, self.earlier.len());
+        self.earlier.push(earlier);
+        *count += 1;
+    }
+}
+
+/// A key with more changes than this is looked up in the sorted order.
+const LONGEST_CHAIN: usize = 8;
 
 /// No earlier change.
 const NONE: usize = usize::MAX;
@@ -155,7 +179,10 @@ impl Recent {
             old.bytes.clear();
             old.changed.clear();
             old.newest.clear();
-            (self.bytes, self.changed, self.newest) = (old.bytes, old.changed, old.newest);
+            old.by_key.get_mut().newest.clear();
+            old.by_key.get_mut().earlier.clear();
+            (self.bytes, self.changed) = (old.bytes, old.changed);
+            (self.newest, self.by_key) = (old.newest, old.by_key);
         }
     }
 
@@ -266,6 +293,33 @@ impl Recent {
         gone
     }
 
+    /// Calls `each` for the live changes of a key, in no order. Returns false instead if the key has many.
+    pub(crate) fn of_key(&self, key_hash: u64, key: &[u8], mut each: impl FnMut(usize)) -> bool {
+        let mut chains = self.by_key.borrow_mut();
+        for at in chains.earlier.len()..self.changed.len() {
+            chains.push(hash(self.change(at).0));
+        }
+        let chain = chains.newest.find(key_hash, |c| c.0 == key_hash);
+        let Some(&(_, mut at, count)) = chain else {
+            return true;
+        };
+        if count > LONGEST_CHAIN {
+            return false;
+        }
+        while let Some(earlier) = chains.earlier.get(at) {
+            if self.diff(at) != 0 && self.change(at).0 == key {
+                each(at);
+            }
+            at = *earlier;
+        }
+        true
+    }
+
+    /// The diff of a change.
+    pub(crate) fn diff(&self, at: usize) -> Diff {
+        self.changed.get(at).map_or(0, |c| c.diff as Diff)
+    }
+
     /// The key and value of a change.
     #[inline]
     pub fn change(&self, at: usize) -> (&[u8], &[u8]) {
@@ -280,8 +334,6 @@ impl Recent {
 
     /// The diff at a position in row order.
     pub fn multiplicity(&self, at: usize) -> Diff {
-        let change = self.order().get(at);
-        let change = change.and_then(|at| self.changed.get(*at));
-        change.map_or(0, |c| c.diff as Diff)
+        self.diff(self.order().get(at).copied().unwrap_or(NONE))
     }
 }
