@@ -105,6 +105,8 @@ pub struct Decl {
     pub name: Ident,
     pub columns: Vec<ColumnDecl>,
     pub keys: Option<Vec<Key>>,
+    /// The columns of each `index(..)`.
+    pub indexes: Vec<Vec<Key>>,
     /// `replicated by E`.
     pub replicated_by: Option<Ident>,
     /// The modifiers `volatile`, `kept`, `lazy` and `eager`.

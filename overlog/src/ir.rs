@@ -54,6 +54,9 @@ pub struct Program {
     /// The released names of renamed relations, and of renamed columns by position.
     #[doc(hidden)]
     pub aliases: BTreeMap<(RelId, Option<usize>), String>,
+    /// The declared indexes of tables: the columns of each, in their order.
+    #[doc(hidden)]
+    pub indexes: BTreeMap<RelId, Vec<Vec<usize>>>,
 }
 
 /// A source text.

@@ -155,6 +155,7 @@ impl Checker<'_> {
             inferred: false,
             named,
         };
+        let indexes = self.index_columns(decl, &columns);
         let relation = Relation {
             name,
             kind,
@@ -164,7 +165,11 @@ impl Checker<'_> {
             eager: decl.flags.iter().any(|f| f.text == "eager"),
             span: decl.name.span.clone(),
         };
-        Some(self.add_relation(relation, info))
+        let id = self.add_relation(relation, info);
+        if !indexes.is_empty() {
+            self.program.indexes.insert(id, indexes);
+        }
+        Some(id)
     }
 
     fn kind(&mut self, decl: &Decl, views: &BTreeSet<String>) -> RelKind {
@@ -302,6 +307,25 @@ impl Checker<'_> {
                 .map(|(i, _)| i)
                 .collect();
         };
+        let mut keys = self.listed_columns(decl, keys, columns);
+        keys.sort_unstable();
+        keys
+    }
+
+    fn index_columns(&mut self, decl: &Decl, columns: &[Column]) -> Vec<Vec<usize>> {
+        let (name, span) = (&decl.name.text, &decl.name.span);
+        if decl.kind != DeclKind::Table && !decl.indexes.is_empty() {
+            let message = format!("{name} is not a table, so it cannot declare an index");
+            self.error(code::BAD_MODIFIERS, span, message);
+        } else if decl.indexes.iter().any(Vec::is_empty) {
+            let message = format!("an index of {name} needs at least one column");
+            self.error(code::BAD_KEY, span, message);
+        }
+        let listed = |index: &Vec<Key>| self.listed_columns(decl, index, columns);
+        decl.indexes.iter().map(listed).collect()
+    }
+
+    fn listed_columns(&mut self, decl: &Decl, keys: &[Key], columns: &[Column]) -> Vec<usize> {
         let mut out = Vec::new();
         for key in keys {
             let (at, span, shown) = match key {
@@ -336,7 +360,6 @@ impl Checker<'_> {
                 Some(at) => out.push(at),
             }
         }
-        out.sort_unstable();
         out
     }
 

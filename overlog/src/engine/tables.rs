@@ -44,7 +44,8 @@ struct Arrangement {
     key_columns: usize,
     /// The number of leading columns that identify a row.
     identity: usize,
-    /// Whether batches get a hash index. Secondary indexes are only scanned, unless a join has set their key.
+    /// Whether batches get a hash index. Secondary indexes are only scanned, unless a join or a declaration has
+    /// set their key.
     hashed: bool,
     writer: TraceWriter<RowSpine<Tick>>,
     backlog: Backlog,

@@ -206,6 +206,7 @@ impl Parser {
             name,
             columns,
             keys: None,
+            indexes: Vec::new(),
             replicated_by: None,
             flags: Vec::new(),
             original: false,
@@ -214,6 +215,8 @@ impl Parser {
         loop {
             if self.is_word(0, "keys") && *self.peek_at(1) == Tok::LParen {
                 decl.keys = Some(self.keys()?);
+            } else if self.is_word(0, "index") && *self.peek_at(1) == Tok::LParen {
+                decl.indexes.push(self.keys()?);
             } else if self.eat_word("replicated") {
                 if !self.eat_word("by") {
                     return self.expected("`by` and the name of an event");
@@ -344,6 +347,7 @@ impl Parser {
             name,
             columns,
             keys,
+            indexes: Vec::new(),
             replicated_by: None,
             flags: Vec::new(),
             original: true,
@@ -456,6 +460,7 @@ impl Parser {
                 location: false,
             }],
             keys: None,
+            indexes: Vec::new(),
             replicated_by: None,
             flags: Vec::new(),
             original,

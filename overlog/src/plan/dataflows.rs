@@ -30,6 +30,7 @@ pub fn on_demand_part(program: &Program) -> Program {
         sources: program.sources.clone(),
         definitions: Arc::clone(&program.definitions),
         aliases: program.aliases.clone(),
+        indexes: program.indexes.clone(),
     }
 }
 

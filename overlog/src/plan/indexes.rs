@@ -50,6 +50,7 @@ pub struct Indexes {
 }
 
 /// A partial column order: a sequence of unordered sets of columns.
+#[derive(Clone)]
 struct Blocks {
     blocks: Vec<BTreeSet<usize>>,
     key_columns: Option<usize>,
@@ -98,6 +99,22 @@ impl Blocks {
         true
     }
 
+    /// Refines the order to start with these columns, and makes them its key. Returns false if that is impossible.
+    fn fit_declared(&mut self, columns: &[usize]) -> bool {
+        let mut refined = self.clone();
+        let fits = (1..=columns.len()).all(|width| {
+            refined.fit(&Need {
+                known: columns.iter().take(width).copied().collect(),
+                ranged: None,
+                join: width == columns.len(),
+            })
+        });
+        if fits {
+            *self = refined;
+        }
+        fits
+    }
+
     /// Puts a part of a block first.
     fn split(&mut self, at: usize, part: &BTreeSet<usize>) {
         let Some(block) = self.blocks.get_mut(at) else {
@@ -124,19 +141,36 @@ impl Indexes {
                 _ => false,
             };
             if stored {
-                indexes.choose_for(rel, relation, needs.get(&rel));
+                let declared = program.indexes.get(&rel).map_or(&[][..], Vec::as_slice);
+                indexes.choose_for(rel, relation, declared, needs.get(&rel));
             }
         }
         indexes
     }
 
-    fn choose_for(&mut self, rel: RelId, relation: &Relation, needs: Option<&BTreeSet<Need>>) {
+    fn choose_for(
+        &mut self,
+        rel: RelId,
+        relation: &Relation,
+        declared: &[Vec<usize>],
+        needs: Option<&BTreeSet<Need>>,
+    ) {
         let all: BTreeSet<usize> = (0..relation.columns.len()).collect();
         let keys: BTreeSet<usize> = relation.keys.iter().copied().collect();
         let mut orders = vec![Blocks {
             blocks: split_off(&keys, &all),
             key_columns: None,
         }];
+        for columns in declared {
+            if !orders.iter_mut().any(|order| order.fit_declared(columns)) {
+                let mut order = Blocks {
+                    blocks: vec![all.clone()],
+                    key_columns: None,
+                };
+                order.fit_declared(columns);
+                orders.push(order);
+            }
+        }
         let mut wanted: Vec<&Need> = needs.into_iter().flatten().collect();
         // Longer patterns go first, so that shorter ones can use their prefixes.
         wanted.sort_by_key(|n| {
@@ -190,7 +224,7 @@ impl Indexes {
             let mut order = def.order.clone();
             let rest = order.split_off(def.unique_width);
             order.extend(rest.into_iter().filter(|c| read.contains(c)));
-            // A join sets a shorter key, and reads whole rows.
+            // A join or a declaration sets a shorter key, and keeps whole rows.
             if def.key_columns == def.order.len() && 2 * order.len() <= def.order.len() {
                 (def.key_columns, def.order) = (order.len(), order);
             }

@@ -1,9 +1,9 @@
 //! Random programs, well-formed by construction, from lists of choices. A program is a list of rules, each made from
 //! its own list of bytes; 0 is the simplest choice everywhere, so that what proptest shrinks stays a program.
 //!
-//! The relations are fixed, apart from their keys; only those that the rules use are declared. Domains are small, so
-//! that joins hit. Within a tick no rule makes values without end: ints are taken modulo something, strings and lists
-//! are cut.
+//! The relations are fixed, apart from their keys and indexes; only those that the rules use are declared. Domains are
+//! small, so that joins hit. Within a tick no rule makes values without end: ints are taken modulo something, strings
+//! and lists are cut.
 
 mod bodies;
 mod rules;
@@ -258,6 +258,13 @@ fn declaration(rel: &Rel, key: usize) -> String {
     };
     let keys = rel.keys.get(key % rel.keys.len().max(1)).unwrap_or(&"");
     let space = if keys.is_empty() { "" } else { " " };
+    let indexes = match (word, key / 32, rel.columns) {
+        ("table", 4, [_, (b, ..), ..]) => format!(" index({b})"),
+        ("table", 5, [(a, ..), (b, ..), ..]) => format!(" index({b}, {a})"),
+        ("table", 6, [(a, ..), .., (z, ..)]) => format!(" index({a}) index({z})"),
+        ("table", 7, [(a, ..), .., (z, ..)]) => format!(" index({a}, {z})"),
+        _ => String::new(),
+    };
     let columns = rel
         .columns
         .iter()
@@ -275,7 +282,7 @@ fn declaration(rel: &Rel, key: usize) -> String {
         });
     let columns: Vec<String> = columns.collect();
     format!(
-        "{word} {}({}){space}{keys}{after};",
+        "{word} {}({}){space}{keys}{indexes}{after};",
         rel.name,
         columns.join(", ")
     )

@@ -149,6 +149,57 @@ fn arrangements_match_a_reference_map() {
     );
 }
 
+#[test]
+fn scans_of_a_declared_index_match_a_reference_set() {
+    let mut sources = Sources::new();
+    let table = "table t(A: int, B: int, C: int) index(B) volatile;";
+    sources.add("test.olg", table);
+    let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();
+    let indexes = Arc::new(Schedule::new(&program).unwrap().1);
+    let rel = program.find("t").unwrap();
+    let [id] = *indexes.of(rel) else { panic!() };
+    let def = indexes.get(id);
+    assert_eq!((&def.order[..], def.key_columns), (&[1, 0, 2][..], 1));
+    let mut options = Options::new(Value::addr("node"));
+    options.recent_rows = 200;
+    let mut flows = Flows::new(Arc::new(program), Arc::clone(&indexes), &options).unwrap();
+    let packed = |ints: &[i64]| Row::new(&Vec::from_iter(ints.iter().map(|n| Value::Int(*n))));
+    let (mut model, mut random, mut found) = (BTreeSet::new(), Random(11), 0);
+    // Low keys have many changes in the write buffer, and high ones few.
+    let draw = |random: &mut Random| {
+        let keys = 1 + random.below(60);
+        [random.below(keys), random.below(6), random.below(3)]
+    };
+    for _ in 0..5_000 {
+        let [b, a, c] = draw(&mut random);
+        let is_new = !model.remove(&[b, a, c]) && model.insert([b, a, c]);
+        flows.change(&[(rel, packed(&[a, b, c]), is_new)]);
+
+        let (prefix, mut scan) = (draw(&mut random), Scan::new());
+        let prefix = &prefix[..1 + usize::from(random.below(2) == 0)];
+        let mut bound = || (random.below(2) == 0).then(|| (random.below(6), random.below(2) == 0));
+        let (low, high) = (bound(), bound());
+        let seek = scan.seek_mut();
+        (seek.prefix, seek.columns) = (packed(prefix).as_bytes().to_vec(), prefix.len());
+        let pack = |(n, excluded): (i64, bool)| (packed(&[n]).as_bytes().to_vec(), excluded);
+        (seek.low, seek.high) = (low.map(pack), high.map(pack));
+        scan.start(flows.snapshot(id), def.key_columns);
+        let mut rows = Vec::new();
+        while scan.advance() {
+            rows.push(Row::from_bytes([scan.row().0, scan.row().1].concat()));
+        }
+        let expected = model.iter().filter(|row| {
+            let next = row[prefix.len()];
+            row.starts_with(prefix)
+                && low.is_none_or(|(n, excluded)| next >= n + i64::from(excluded))
+                && high.is_none_or(|(n, excluded)| next <= n - i64::from(excluded))
+        });
+        assert_eq!(rows, Vec::from_iter(expected.map(|row| packed(row))));
+        found += rows.len();
+    }
+    assert!(found > 5_000, "only {found} rows were found");
+}
+
 /// The rows from `low` on, and the number of deleted rows that the scan passed.
 fn scan_from(snapshot: &Snapshot, def: &IndexDef, low: i64) -> (Vec<Row>, usize) {
     let (mut cursor, mut rows, mut deleted) = (Cursor::default(), Vec::new(), 0);
