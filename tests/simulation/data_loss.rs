@@ -3,6 +3,7 @@
 use crate::cluster::{BLOCK, Cluster, until};
 use crate::model_client::{User, pattern};
 use anyhow::{Context, Result, ensure};
+use boomfs_client::Ino;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
 use std::time::Duration;
@@ -223,6 +224,35 @@ fn a_replica_that_missed_an_overwrite_is_not_read() -> Result<()> {
             }
         }
         ensure!((1..40).contains(&missed), "{missed} of 40 were missed");
+        cluster.stop().await
+    })
+}
+
+/// The DataNodes sync before a snapshot, although no writer has asked them to.
+#[test]
+fn a_snapshot_survives_a_total_power_failure() -> Result<()> {
+    let world = World::new(14);
+    world.run(async {
+        let mut cluster = Cluster::start(&world, 3).await?;
+        let mut user = User::new(&world, &cluster).await?;
+        user.create("f").await?;
+        user.append("f", pattern(1, 3_000)).await?;
+        user.write("f", 3_000, pattern(2, 2_000)).await?;
+        user.create("new").await?;
+        user.write("new", 0, pattern(3, 500)).await?;
+        (user.client.create_snapshot(&user.caller, Ino::ROOT, b"s")).await?;
+        cluster.crash_namenode();
+        (1..=3).for_each(|number| cluster.crash_datanode_with(number, Unsynced::Lost));
+        cluster.start_namenode().await?;
+        for number in 1..=3 {
+            cluster.start_datanode(number).await?;
+        }
+        user.repaired().await?;
+        for (name, contents) in &user.files {
+            let ino = user.ino(&format!(".snapshot/s/{name}")).await?;
+            let read = user.client.open_read(ino).await?.read_at(0, 10_000).await?;
+            ensure!(read == *contents, "{name} has {} bytes", read.len());
+        }
         cluster.stop().await
     })
 }

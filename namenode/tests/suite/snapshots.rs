@@ -230,6 +230,50 @@ fn a_snapshot_waits_until_all_datanodes_that_answer_have_synced() {
 }
 
 #[test]
+fn no_data_enters_a_tree_between_the_sync_and_the_snapshot() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    c.batch(a, &DIRS.map(|dir| mkdir(1, dir)));
+    let [inside, outside] = ["t/a/f", "u/f"].map(|path| c.attr(a, create(1, path)).ino);
+    let top = c.lookup(1, "t", false).unwrap().ino;
+    let entering = || {
+        [
+            clone(outside, inside, 0, 0),
+            link(outside, 1, "t/a/link"),
+            exchange(1, "t/a/f", 1, "u/f"),
+            rename(1, "u/f", 1, "t/a/moved"),
+        ]
+    };
+    assert_eq!(c.err(a, create_snapshot(top, "s")), "EAGAIN");
+    for command in entering() {
+        assert_eq!(c.err(a, command), "EAGAIN");
+    }
+    c.ok(a, rename(1, "t/a/b", 1, "t/a/c"));
+    c.ok(a, rename(1, "t/a/c", 1, "u/c"));
+    report_sync(c, &nodes);
+    c.ok(a, create_snapshot(top, "s"));
+    for command in entering() {
+        c.ok(a, command);
+    }
+}
+
+#[test]
+fn a_change_before_the_purge_of_a_snapshot_leaves_older_ones_unchanged() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    let [dir, other] = ["t", "u"].map(|name| c.attr(a, mkdir(1, name)).ino);
+    let ino = c.attr(a, create(dir, "f")).ino;
+    let [older, _] = ["older", "newer"].map(|name| take(c, a, &nodes, dir, name));
+    take(c, a, &nodes, other, "newest");
+    let before = tree(c, older);
+    c.ok(a, chmod(ino, 0o111));
+    c.batch(a, &[delete_snapshot(dir, "newer"), chmod(ino, 0o222)]);
+    pass(c, a, &nodes, 2);
+    assert_eq!(c.attr_of(ino).unwrap().mode, 0o222);
+    assert_eq!((tree(c, older), c.rows("past_inode").len()), (before, 1));
+}
+
+#[test]
 fn a_snapshot_that_is_being_restored_cannot_be_deleted() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let (top, mut restorer) = (take(&mut c, &mut a, &nodes, 1, "s"), c.client("bb"));
