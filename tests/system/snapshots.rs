@@ -95,25 +95,25 @@ fn snapshots_keep_their_trees_through_random_changes_and_a_failover() -> Result<
     let is_empty = |query: &str| Ok(boomfs(&["query", "--json", query])?.is_empty());
     until("the purge", || is_empty("? deleted_snapshot(Id);"))?;
     assert_eq!(env.sh(&other, "ls .snapshot")?, "s0\ns2\ns3\ns5\n");
+    // A known path, or a known inode, gets another plan than a scan.
+    let lines = expected.iter().flat_map(|(_, _, files)| files.lines());
+    let paths = Vec::from_iter(lines.filter_map(|line| Some(line.rsplit_once(',')?.0)));
+    let by_path = format!("? r(P, S) :- P in {paths:?}, file(P, _, S);");
+    let by_inode = "? r(P, S) :- Files := list<I> { inode(I, file) }, F in Files, file(P, F, S);";
     for (name, tree, files) in &expected {
         assert_eq!(
             describe(&env, &other.join(".snapshot").join(name))?,
             *tree,
             "{name}"
         );
-        let rows = boomfs(&[
-            "query",
-            "--at",
-            name,
-            "--format",
-            "csv",
-            "? r(P, S) :- file(P, _, S);",
-        ])?;
-        assert_eq!(
-            Vec::from_iter(rows.lines().skip(1)),
-            Vec::from_iter(files.lines()),
-            "{name}"
-        );
+        for query in ["? r(P, S) :- file(P, _, S);", &by_path, by_inode] {
+            let rows = boomfs(&["query", "--at", name, "--format", "csv", query])?;
+            assert_eq!(
+                Vec::from_iter(rows.lines().skip(1)),
+                Vec::from_iter(files.lines()),
+                "{name}: {query}"
+            );
+        }
     }
     fs(&["clone", "/d/.snapshot/s2", "/copy"])?;
     for (name, tree, _) in &expected {
