@@ -29,16 +29,21 @@ SETTLE_SECONDS = 12
 
 
 class Cluster(Processes):
-    """One NameNode of a binary."""
+    """One NameNode of a binary. It is new, or a copy of a stopped cluster."""
 
     command_seconds = 3600
 
-    def __init__(self, cleanup: ExitStack, binary: Path) -> None:
+    def __init__(
+        self, cleanup: ExitStack, binary: Path, original: Path | None = None
+    ) -> None:
         super().__init__(cleanup)
         self.binary = binary
         self.namenode = self.address()
         self.find = f"--namenodes={self.namenode}"
-        self.run(binary, "namenode", "format", "--data=nn")
+        if original:
+            self.run("cp", "--archive", f"{original}/.", ".")
+        else:
+            self.run(binary, "namenode", "format", "--data=nn")
         self.start("nn", binary, "namenode", "--data=nn", f"--listen={self.namenode}")
         time.sleep(SETTLE_SECONDS)
         self.empty = self.memory("nn")
@@ -51,10 +56,13 @@ class Cluster(Processes):
     def create_empty(self, files: int) -> None:
         self.run(POPULATE, self.namenode, "empty", str(files))
 
-    def create_with_blocks(self, files: int) -> None:
+    def start_datanodes(self) -> None:
         for n in range(3):
             own = [f"--data=dn{n}", f"--listen={self.address()}"]
             self.start(f"dn{n}", self.binary, "datanode", self.find, *own)
+
+    def create_with_blocks(self, files: int) -> None:
+        self.start_datanodes()
         mount = self.directory / "mnt"
         mount.mkdir()
         self.start("mount", self.binary, "mount", mount, self.find)

@@ -4,11 +4,13 @@ Needs FUSE, and:
 
     cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
 
-Each size gets one NameNode and three DataNodes. The NameNodes restart before measuring.
+A cluster has one NameNode and three DataNodes, which restart before measuring. The large
+one runs twice, so that a copy with snapshots can take turns with one that has none.
 """
 
 import argparse
 import os
+import random
 import statistics
 import time
 from collections.abc import Callable
@@ -19,8 +21,7 @@ from pathlib import Path
 from scale import PER_DIRECTORY, POPULATE, ROOT, Cluster
 
 SNAPSHOTS = 100
-# The directories whose files one turn changes with 64 commands in flight. It changes
-# one more through a mount.
+# The directories whose files one turn changes with 64 commands in flight.
 TURN = 20
 CHANGES = {
     "create": "create",
@@ -43,16 +44,24 @@ def milliseconds(action: Callable[[], object]) -> float:
     return 1000 * (time.perf_counter() - start)
 
 
-class Tree(Cluster):
-    """Files of one byte in the directories /d0, /d1 and so on."""
+def populate(cleanup: ExitStack, binary: Path, files: int) -> Path:
+    """The data of a stopped cluster, with files of one byte in /d0, /d1 and so on."""
+    cluster = Cluster(cleanup, binary)
+    cluster.create_with_blocks(files)
+    for name in cluster.running:
+        cluster.kill(name)
+    return cluster.directory
 
-    def __init__(self, cleanup: ExitStack, binary: Path, files: int) -> None:
-        super().__init__(cleanup, binary)
-        self.create_with_blocks(files)
-        self.block_reports()
-        self.start("mount")
+
+class Tree(Cluster):
+    """A running and mounted copy of a populated cluster."""
+
+    def __init__(self, cleanup: ExitStack, binary: Path, original: Path) -> None:
+        super().__init__(cleanup, binary, original)
+        self.start_datanodes()
+        self.until_live(3)
+        self.start("mount", binary, "mount", self.directory / "mnt", self.find)
         cleanup.callback(self.run, "umount", "mnt")
-        self.unchanged = 0
 
     def snapshot(self, *arguments: str) -> str:
         return self.run(self.binary, "snapshot", *arguments, self.find)
@@ -69,8 +78,8 @@ class Tree(Cluster):
         """Waits for background work, such as freeing files or writing a checkpoint."""
         while True:
             before = self.cpu_seconds("nn")
-            time.sleep(0.3)
-            if self.cpu_seconds("nn") - before < 0.06:
+            time.sleep(0.2)
+            if self.cpu_seconds("nn") - before < 0.04:
                 return
 
     def change(self, task: str, first: int, count: int) -> int:
@@ -98,27 +107,14 @@ class Tree(Cluster):
         self.delete("before")
         return elapsed
 
-    def rates(self, snapshots: int) -> dict[str, int]:
-        """Changes files that no earlier turn has renamed, with this many snapshots."""
-        names = [f"s{n}" for n in range(snapshots)]
-        for name in names:
-            self.snapshot("create", "/", name)
-        rates = {}
-        for label, task in CHANGES.items():
-            self.settle()
-            rates[label] = self.change(task, self.unchanged, TURN)
-        directory = self.directory / f"mnt/d{self.unchanged + TURN}"
+    def call_rate(self, call: Callable[[Path], object], first: int) -> float:
+        """Changes the files of the directory after a turn's, through the mount."""
+        directory = self.directory / f"mnt/d{first + TURN}"
         paths = [directory / f"file-{n:05}.dat" for n in range(PER_DIRECTORY)]
-        for label, call in CALLS.items():
-            self.settle()
-            start = time.perf_counter()
-            for path in paths:
-                call(path)
-            rates[label] = round(len(paths) / (time.perf_counter() - start))
-        self.unchanged += TURN + 1
-        if names:
-            self.delete(*names)
-        return rates
+        start = time.perf_counter()
+        for path in paths:
+            call(path)
+        return len(paths) / (time.perf_counter() - start)
 
     def write_times(self, size: int) -> tuple[float, float]:
         """The first and second synced write of 4 KiB to a file in a snapshot."""
@@ -141,49 +137,72 @@ def show(label: str, *values: str) -> None:
     print(f"{label:44}" + "".join(f"{value:>22}" for value in values), flush=True)
 
 
-def show_rates(tree: Tree, rounds: int) -> None:
+def show_times(trees: list[Tree], sizes: list[int], rounds: int) -> None:
+    show("milliseconds", *(f"{files} files" for files in sizes))
+    times = [[tree.create_time() for tree in trees] for _ in range(rounds)]
+    medians = map(statistics.median, zip(*times, strict=True))
+    show("snapshot create", *(f"{elapsed:.0f}" for elapsed in medians))
+    for changes in (10, 1000, 10_000, 100_000):
+        row = (
+            f"{tree.diff_time(changes, 3):.0f}" if changes <= files else ""
+            for tree, files in zip(trees, sizes, strict=True)
+        )
+        show(f"snapshot diff, {changes} changes", *row)
+
+
+def show_writes(tree: Tree, rounds: int) -> None:
+    show("synced write of 4 KiB, milliseconds", "first", "second")
+    for size in (MIB // 16, 4 * MIB, 64 * MIB):
+        writes = [tree.write_times(size) for _ in range(rounds)]
+        medians = map(statistics.median, zip(*writes, strict=True))
+        show(f"block of {size // 1024} KiB", *(f"{ms:.1f}" for ms in medians))
+
+
+def show_rates(plain: Tree, taken: Tree, directories: int, rounds: int) -> None:
+    """Both trees get the same changes. Each snapshot holds those of one directory."""
+    turns = [number * directories // rounds for number in range(rounds)]
+    used = {first + number for first in turns for number in range(TURN + 1)}
+    others = sorted(set(range(directories)) - used)
+    for number, directory in enumerate(random.Random(0).sample(others, SNAPSHOTS)):
+        taken.snapshot("create", "/", f"s{number}")
+        for tree in (plain, taken):
+            tree.change("rename" if number % 2 else "chmod", directory, 1)
+
+    def compare(label: str, rate: Callable[..., float]) -> None:
+        rates: dict[Tree, list[float]] = {plain: [], taken: []}
+        for first in turns:
+            for tree, other in ((plain, taken), (taken, plain)):
+                other.settle()
+                rates[tree].append(rate(tree, first=first))
+        ratios = [b / a for a, b in zip(*rates.values(), strict=True)]
+        low, median, high = statistics.quantiles(ratios)
+        medians = (f"{statistics.median(own):.0f}" for own in rates.values())
+        show(label, *medians, f"{median:.2f} ({low:.2f} to {high:.2f})")
+
     show("commands per second", "no snapshot", f"{SNAPSHOTS} snapshots", "ratio")
-    turns: dict[int, list[dict[str, int]]] = {0: [], SNAPSHOTS: []}
-    for number in range(rounds):
-        for count in sorted(turns, reverse=number % 2 == 1):
-            turns[count].append(tree.rates(count))
-    for label in [*CHANGES, *CALLS]:
-        plain, taken = ([rates[label] for rates in turns[n]] for n in turns)
-        ratios = sorted(b / a for a, b in zip(plain, taken, strict=True))
-        medians = (f"{statistics.median(rates):.0f}" for rates in (plain, taken))
-        low, _, high = statistics.quantiles(ratios)
-        spread = f"({low:.2f} to {high:.2f})"
-        show(label, *medians, f"{statistics.median(ratios):.2f} {spread}")
+    for label, call in CALLS.items():
+        compare(label, partial(Tree.call_rate, call=call))
+    for label, task in CHANGES.items():
+        compare(label, partial(Tree.change, task=task, count=TURN))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", type=int)
     parser.add_argument("--binary", type=Path, default=ROOT / "target/release/boomfs")
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=21)
     args = parser.parse_args()
-    if args.files < (needed := 2 * args.rounds * (TURN + 1) * PER_DIRECTORY):
+    if args.files < (needed := (SNAPSHOTS + args.rounds * (TURN + 1)) * PER_DIRECTORY):
         parser.error(f"{args.rounds} rounds need at least {needed} files")
     with ExitStack() as cleanup:
-        sizes = [PER_DIRECTORY, args.files]
-        trees = [Tree(cleanup, args.binary.resolve(), files) for files in sizes]
-        small, large = trees
-        show("milliseconds", *(f"{files} files" for files in sizes))
-        times = [[tree.create_time() for tree in trees] for _ in range(args.rounds)]
-        medians = map(statistics.median, zip(*times, strict=True))
-        show("snapshot create", *(f"{elapsed:.0f}" for elapsed in medians))
-        for changes in (10, 1000, 10_000, 100_000):
-            row = (
-                f"{tree.diff_time(changes, 3):.0f}" if changes <= files else ""
-                for tree, files in zip(trees, sizes, strict=True)
-            )
-            show(f"snapshot diff, {changes} changes", *row)
-        show_rates(large, args.rounds)
-        show("synced write of 4 KiB, milliseconds", "first", "second")
-        for size in (MIB // 16, 4 * MIB, 64 * MIB):
-            writes = [small.write_times(size) for _ in range(args.rounds)]
-            medians = map(statistics.median, zip(*writes, strict=True))
-            show(f"block of {size // 1024} KiB", *(f"{ms:.1f}" for ms in medians))
+        binary, sizes = args.binary.resolve(), [PER_DIRECTORY, args.files]
+        data = [populate(cleanup, binary, files) for files in sizes]
+        with ExitStack() as running:
+            trees = [Tree(running, binary, original) for original in data]
+            show_times(trees, sizes, args.rounds)
+            show_writes(trees[0], args.rounds)
+        plain, taken = (Tree(cleanup, binary, data[1]) for _ in range(2))
+        show_rates(plain, taken, args.files // PER_DIRECTORY, args.rounds)
 
 
 if __name__ == "__main__":
