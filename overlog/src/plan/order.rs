@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 pub use crate::ir::expr_vars;
 
+/// The cost of a loop over a list.
+const UNNEST: u32 = 40;
+
 /// A body's positive event atoms and their positions. `sys_tick` is not an event.
 pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &'a Atom)> {
     body.iter()
@@ -32,8 +35,44 @@ pub fn order_terms<'a>(
     bound: &BTreeSet<VarId>,
 ) -> Result<Vec<&'a Term>, String> {
     order_by(terms, bound, |term, bound| {
-        cost(program, indexes, term, bound)
+        let cost = cost(program, indexes, term, bound)?;
+        Some(match term {
+            // Otherwise the rule would scan the table, and search the list for every row.
+            Term::Atom(atom) if gets_key_from_list(program, atom, terms, bound) => {
+                cost.max(UNNEST + 1)
+            }
+            _ => cost,
+        })
     })
+}
+
+/// Whether a table's key is incomplete, and the elements of a known list would complete it.
+fn gets_key_from_list(
+    program: &Program,
+    atom: &Atom,
+    terms: &[&Term],
+    bound: &BTreeSet<VarId>,
+) -> bool {
+    let relation = program.relation(atom.rel);
+    let has_key = |bound: &BTreeSet<VarId>| {
+        let known = bound_columns(atom, bound);
+        relation.keys.iter().all(|key| known.contains(key))
+    };
+    let completes_key = |unnest: &&Term| match unnest {
+        Term::Unnest { list, item, .. } if ready(list, bound) && !bound.contains(item) => {
+            let mut bound = bound.clone();
+            binds(unnest, &mut bound);
+            // A pattern assigns the parts of the element.
+            for term in terms {
+                if matches!(term, Term::Assign(_, e) if ready(e, &bound)) {
+                    binds(term, &mut bound);
+                }
+            }
+            has_key(&bound)
+        }
+        _ => false,
+    };
+    relation.is_table() && !has_key(bound) && terms.iter().any(completes_key)
 }
 
 /// Orders the terms of a kept view. A dataflow is built before any relation has rows, so only the author knows which
@@ -120,7 +159,7 @@ fn cost(program: &Program, indexes: &Indexes, term: &Term, bound: &BTreeSet<VarI
                     6
                 }
             }),
-        Term::Unnest { list, .. } => ready(list, bound).then_some(40),
+        Term::Unnest { list, .. } => ready(list, bound).then_some(UNNEST),
         Term::Agg { outer, .. } => outer.iter().all(|v| bound.contains(v)).then_some(60),
         Term::Atom(a) => Some(atom_cost(program, indexes, a, bound)),
     }
@@ -160,7 +199,7 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
                 100
             } else if known.iter().all(is_constant) {
                 // A constant can match most of a table, so the elements of a list go first.
-                41
+                UNNEST + 1
             } else {
                 // More bound columns usually mean fewer rows.
                 10 + free

@@ -773,3 +773,19 @@ fn least_stops_among_equal_first_items_if_the_rest_is_sorted_too() {
     n.run(&[("ask", row![9])]);
     assert_eq!(n.seen("out"), ["[[7, 0], [7, 1]]"]);
 }
+
+#[test]
+fn keys_in_a_list_are_looked_up_without_a_scan() {
+    let mut n = Host::<overlog::node::Node>::unstarted(
+        "table t(Group: int, A: int, B: int, Value: int) keys(Group, A, B);
+         event ask(Group: int, Keys: list); event out(Value: int);
+         out(Value) :- ask(Group, Keys), t(Group, A, B, Value), [A, B] in Keys;
+         out(Value) :- ask(Group, Keys), t(Group, 5, B, Value), B in Keys[0];",
+        |options| options.max_rows = 100,
+    );
+    n.restore("t", &Vec::from_iter((0..1_000).map(|b| row![1, 5, b, -b])));
+    n.start(false);
+    let keys = overlog::Value::list([overlog::Value::list(row![5, 8])]);
+    n.run(&[("ask", row![1, keys])]);
+    assert_eq!(n.seen("out"), ["-8", "-5"]);
+}
