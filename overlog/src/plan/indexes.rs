@@ -1,8 +1,11 @@
 //! Index selection. A column order serves lookups on any of its prefixes, so all access patterns are collected first
 //! and then covered with few orders.
 
-use crate::ir::{Arg, Atom, Program, RelId, RelKind, Relation};
+use crate::ir::{Arg, Atom, Program, RelId, RelKind, Relation, Type};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A list or record is assumed to take the space of this many other columns.
+const LIST_WIDTH: usize = 8;
 
 /// Index of an arrangement in [`Indexes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -211,7 +214,16 @@ impl Indexes {
 
     /// Drops the columns that no rule reads from the secondary indexes of a table, if that halves them. `uses` has the
     /// columns that each access pattern reads.
-    pub(crate) fn narrow(&mut self, rel: RelId, uses: &BTreeMap<Need, BTreeSet<usize>>) {
+    pub(crate) fn narrow(
+        &mut self,
+        (rel, relation): (RelId, &Relation),
+        uses: &BTreeMap<Need, BTreeSet<usize>>,
+    ) {
+        let width = |order: &[usize]| -> usize {
+            let columns = order.iter().filter_map(|c| relation.columns.get(*c));
+            let widths = columns.map(|c| if c.ty == Type::List { LIST_WIDTH } else { 1 });
+            widths.sum()
+        };
         let mut read: BTreeMap<IndexId, BTreeSet<usize>> = BTreeMap::new();
         for (need, columns) in uses {
             let (id, _) = self.best(rel, &need.known, need.ranged);
@@ -225,7 +237,7 @@ impl Indexes {
             let rest = order.split_off(def.unique_width);
             order.extend(rest.into_iter().filter(|c| read.contains(c)));
             // A join or a declaration sets a shorter key, and keeps whole rows.
-            if def.key_columns == def.order.len() && 2 * order.len() <= def.order.len() {
+            if def.key_columns == def.order.len() && 2 * width(&order) <= width(&def.order) {
                 (def.key_columns, def.order) = (order.len(), order);
             }
         }

@@ -172,8 +172,9 @@ fn indexes(program: &Program) -> Result<Indexes, RunError> {
     let patterns = patterns.map(|(rel, uses)| (*rel, uses.keys().cloned().collect()));
     let mut indexes = Indexes::choose(program, &patterns.collect());
     for (rel, uses) in &needs {
-        if program.relation(*rel).is_table() {
-            indexes.narrow(*rel, uses);
+        let relation = program.relation(*rel);
+        if relation.is_table() {
+            indexes.narrow((*rel, relation), uses);
         }
     }
     Ok(indexes)
