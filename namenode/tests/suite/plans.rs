@@ -1,15 +1,19 @@
 //! The plans of the NameNode's rules.
 
 use boomfs_namenode::rules;
+use overlog::ir::AggOp;
 use overlog::plan::{Body, Schedule, Source, Step};
 
 /// Relations with a row for each file, block or replica.
-const LARGE: [&str; 8] = [
+const LARGE: [&str; 11] = [
     "absent_replica",
     "block",
     "dentry",
     "fileblock",
     "inode",
+    "past_block",
+    "past_dentry",
+    "past_inode",
     "replica",
     "replicas",
     "valid",
@@ -45,6 +49,39 @@ fn no_event_rule_scans_all_files_or_blocks() {
     });
     let names = scanning.map(|plan| program.rules[plan.rule.0 as usize].name.as_str());
     assert_eq!(Vec::from_iter(names), [""; 0]);
+}
+
+/// Otherwise each page of a listing, or each step of a job, would read all the following ones.
+#[test]
+fn pages_of_large_tables_are_read_in_order() {
+    let program = rules::program().unwrap();
+    let (schedule, indexes) = Schedule::new(&program).unwrap();
+    let large = LARGE.map(|name| program.find(name).unwrap());
+    let is_large = |source: &&Source| matches!(source, Source::Index { index, is_point: false, .. } if large.contains(&indexes.get(*index).rel));
+    let is_unordered = |step: &Step| match step {
+        Step::Agg {
+            agg,
+            body,
+            in_order: None,
+            ..
+        } => agg.op == AggOp::Least && sources(body).first().is_some_and(is_large),
+        _ => false,
+    };
+    let unordered = schedule.plans.iter().filter(|plan| {
+        let mut steps = plan.drivers.iter().flat_map(|driven| &driven.body.steps);
+        steps.any(is_unordered)
+    });
+    let names = unordered.map(|plan| program.rules[plan.rule.0 as usize].name.as_str());
+    assert_eq!(Vec::from_iter(names), [""; 0]);
+}
+
+#[test]
+fn a_saved_inode_is_stored_once() {
+    let program = rules::program().unwrap();
+    let (_, indexes) = Schedule::new(&program).unwrap();
+    let all = indexes.of(program.find("past_inode").unwrap()).iter();
+    let orders = Vec::from_iter(all.map(|id| indexes.get(*id).order.as_slice()));
+    assert_eq!(orders, [&[1, 0, 2][..], &[0, 1]]);
 }
 
 /// A rule that reads one of these tables by other columns adds an index, which costs memory for every file.
