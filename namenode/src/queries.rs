@@ -62,10 +62,7 @@ fn compile(
         sources.push(("queries/trash.olg", include_str!("queries/trash.olg")));
     }
     if past::may_be_used_by(text) && running.find("past_inode").is_some() {
-        sources.push((
-            "queries/snapshots.olg",
-            include_str!("queries/snapshots.olg"),
-        ));
+        sources.extend(past::SOURCES);
     }
     sources.extend(more);
     // A query's own function hides one of the host's, which may be newer than the query.

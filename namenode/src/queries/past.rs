@@ -7,8 +7,14 @@ use overlog::{Node, Prepared, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The relations that have a counterpart `past_view_..` in snapshots.olg.
-const NAMESPACE: [&str; 9] = [
+pub const SOURCES: [(&str, &str); 3] = [
+    ("queries/snapshots.olg", include_str!("snapshots.olg")),
+    ("queries/past.olg", include_str!("past.olg")),
+    ("queries/past_totals.olg", include_str!("past_totals.olg")),
+];
+
+/// The relations that have a counterpart `past_view_..`.
+const NAMESPACE: [&str; 11] = [
     "inode",
     "dentry",
     "dirstat",
@@ -18,9 +24,11 @@ const NAMESPACE: [&str; 9] = [
     "block",
     "block_file",
     "fqpath",
+    "file",
+    "tree_totals",
 ];
 
-/// Whether a query may need the views of snapshots.olg. Other queries do not compile them.
+/// Whether a query may need the views of [`SOURCES`]. Other queries do not compile them.
 pub fn may_be_used_by(text: &str) -> bool {
     text.contains("snapshot") || text.contains("sys_")
 }
@@ -58,7 +66,7 @@ fn check_ids(node: &mut Node, ids: &[Value]) -> Result<(), String> {
     }
 }
 
-/// Passes the query's facts of one relation to a view of snapshots.olg. Returns whether there were any.
+/// Passes the query's facts of one relation to a view of [`SOURCES`]. Returns whether there were any.
 fn pass_facts(
     node: &mut Node,
     program: &mut Program,
@@ -116,10 +124,11 @@ fn read_past(program: &mut Program, query: &mut Rule) {
     let mut replaced: BTreeMap<RelId, RelId> = NAMESPACE.iter().filter_map(past).collect();
     let namespace: BTreeSet<RelId> = replaced.keys().copied().collect();
     let source = |rel: &RelId| program.relation(*rel).span.source;
-    let own_source = replaced.values().next().map(source);
+    let own = replaced.values().copied().chain(program.find("compared"));
+    let own_sources: BTreeSet<_> = own.map(|rel| source(&rel)).collect();
     let views: Vec<RelId> = reads_through(program, &query.body)
         .into_iter()
-        .filter(|rel| program.relation(*rel).is_view() && Some(source(rel)) != own_source)
+        .filter(|rel| program.relation(*rel).is_view() && !own_sources.contains(&source(rel)))
         .filter(|rel| !namespace.contains(rel))
         .filter(|rel| !through(program, BTreeSet::from([*rel])).is_disjoint(&namespace))
         .collect();

@@ -1,11 +1,11 @@
 //! Shared test helpers: restarts, renewals, block reports, and inspection of sent messages.
 
 use crate::driver::*;
-use boomfs_namenode::rules::FILES;
+use boomfs_namenode::{queries, rules::FILES};
 use overlog::api::{Options, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
 use overlog::node::Node;
-use overlog::query::Tree;
+use overlog::query::{Limits, Selection, Status, Tree};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::sync::Arc;
 
@@ -307,4 +307,25 @@ pub fn declare_tree(node: &mut Node) {
         branches,
         root: i(1),
     });
+}
+
+/// The sorted rows of a query, and its work in hundreds of steps.
+pub fn run_query(node: &mut Node, text: &str) -> (Vec<Vec<Value>>, usize) {
+    declare_tree(node);
+    let query = queries::prepare(node, text, 0, &|_| None).unwrap_or_else(|why| panic!("{why}"));
+    let limits = Limits {
+        steps: 10_000_000,
+        bytes: 64 << 20,
+    };
+    let mut stream = node.select(&query, &Selection::default(), limits).unwrap();
+    let (mut rows, mut slices) = (Vec::new(), 0);
+    loop {
+        let page = node.advance(&mut stream, 100).unwrap();
+        slices += 1;
+        rows.extend(page.added.iter().map(Row::values));
+        if page.status == Status::Finished {
+            rows.sort();
+            return (rows, slices);
+        }
+    }
 }

@@ -4,8 +4,11 @@ use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
 use crate::helpers::*;
 use crate::salvage::{BLOCK, file, lost, rejoin_with, run_salvage};
-use overlog::Value;
+use boomfs_namenode::rules;
+use overlog::api::{Options, Time};
+use overlog::{Node, Row, Value};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 fn create_snapshot(dir: i64, name: &str) -> Command {
     let progress = list([none(), i(0), none()]);
@@ -119,6 +122,34 @@ fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
     );
 }
 
+/// The rows that queries return for the tree of a directory. Paths start at that directory.
+fn query_tree(c: &mut Driver, top: i64, snapshot: Option<i64>) -> Vec<Vec<Vec<Value>>> {
+    // On a snapshot, the relations must have no other rows.
+    let context = match snapshot {
+        Some(id) => format!("at_snapshot({id}); fn inside(I) :- I > 0;"),
+        None => format!(
+            "under({top}); under(I) :- under(D), dentry(D, _, I); fn inside(I) :- under(I);"
+        ),
+    };
+    let relative = format!(
+        "fqpath(Top, {top}), starts_with(P, Top + \"/\"), Path := substr(P, size(Top), size(P))"
+    );
+    let queries = [
+        "r(I, K, M, S, A, N, T) :- inode(I, K, M, _, _, S, A, N, Mtime: T)".to_owned(),
+        "r(I, N, F, C) :- dentry(I, N, F, C)".to_owned(),
+        "r(I, E, S, M) :- dirstat(I, _, E, S, M)".to_owned(),
+        "r(I, O, B) :- fileblock(I, O, B), block(B, Length: L), L > 0".to_owned(),
+        "r(I, T) :- symlink(I, T)".to_owned(),
+        "r(I, N, V) :- xattr(I, N, V)".to_owned(),
+        "r(I, E, S, L, P, B, A, R) :- tree_totals(I, E, S, L, P, _, B, _, A, _, R)".to_owned(),
+        "r(I, F, D, B, A) :- dir_usage(I, F, D, B, A)".to_owned(),
+        format!("r(I, Path) :- fqpath(P, I), {relative}"),
+        format!("r(I, Path, S) :- file(P, I, S), {relative}"),
+    ];
+    let run = |query| run_query(&mut c.node, &format!("{context} ? {query}, inside(I);")).0;
+    queries.map(run).into()
+}
+
 const DIRS: [&str; 5] = ["t", "t/a", "t/a/b", "u", "u/a"];
 
 /// A change that may fail.
@@ -127,7 +158,7 @@ fn random_change(c: &mut Driver, random: &mut Random) -> Command {
     let [from, to] = [here, there].map(|dir| format!("{dir}/f{}", random.below(2)));
     let [ino, other] = [&from, &to].map(|path| c.lookup(1, path, false).map_or(0, |attr| attr.ino));
     let bytes = random.below(3 * BLOCK as usize) as i64;
-    match random.below(16) {
+    match random.below(17) {
         0..=2 => mkdir(1, here),
         3..=5 => create(1, &from),
         6 => unlink(1, &from),
@@ -144,6 +175,7 @@ fn random_change(c: &mut Driver, random: &mut Random) -> Command {
         ),
         13 => clone(ino, other, 0, 0),
         14 => chmod(ino, bytes % 0o777),
+        15 => symlink(1, &format!("{from}.link"), &to),
         _ => exchange(1, &from, 1, &to),
     }
 }
@@ -172,8 +204,10 @@ fn snapshots_never_change_and_all_space_returns() {
             }
             if let Ok(dir) = c.lookup(1, DIRS[random.below(DIRS.len())], false) {
                 let (name, live) = (format!("s{round}"), tree(c, dir.ino));
+                let rows = query_tree(c, dir.ino, None);
                 let top = take(c, a, &nodes, dir.ino, &name);
-                taken.push((dir.ino, name, top, live));
+                let id = c.column("newest_snapshot", 0)[0];
+                taken.push((dir.ino, name, top, live, id, rows));
             }
             if random.below(3) == 0 && !taken.is_empty() {
                 let (dir, name, ..) = taken.remove(random.below(taken.len()));
@@ -181,8 +215,12 @@ fn snapshots_never_change_and_all_space_returns() {
             }
             pass(c, a, &nodes, 1);
         }
+        for (dir, name, .., id, rows) in &taken {
+            let found = query_tree(c, *dir, Some(*id));
+            assert_eq!(found, *rows, "seed {seed}, snapshot {name}");
+        }
         while !taken.is_empty() {
-            for (_, name, top, live) in &taken {
+            for (_, name, top, live, ..) in &taken {
                 assert_eq!(tree(c, *top), *live, "seed {seed}, snapshot {name}");
             }
             let (dir, name, ..) = taken.remove(random.below(taken.len()));
@@ -271,6 +309,33 @@ fn a_change_before_the_purge_of_a_snapshot_leaves_older_ones_unchanged() {
     pass(c, a, &nodes, 2);
     assert_eq!(c.attr_of(ino).unwrap().mode, 0o222);
     assert_eq!((tree(c, older), c.rows("past_inode").len()), (before, 1));
+}
+
+#[test]
+fn the_work_of_a_diff_is_linear_in_the_size_of_a_new_directory() {
+    let work = |names: i64| {
+        let (mut c, mut a, nodes) = cluster(1, 1);
+        take(&mut c, &mut a, &nodes, 1, "s");
+        let id = c.column("snapshot", 0)[0];
+        let dir = c.attr(&mut a, mkdir(1, "d")).ino;
+        let ino = c.attr(&mut a, create(dir, "f")).ino;
+        // The program without the driver's invariants accepts entries that no command has made.
+        let program = Arc::new(rules::program().unwrap());
+        let mut node = Node::new(Arc::clone(&program), Options::new(Value::addr("nn"))).unwrap();
+        for (table, mut rows) in c.replicated() {
+            let entry = |n| Row::new(&[i(dir), s(&format!("{n:0>255}")), i(ino), i(ino + n)]);
+            rows.extend((1..=names).filter(|_| table == "dentry").map(entry));
+            node.restore(program.find(&table).unwrap(), rows).unwrap();
+        }
+        node.start(false, Time::default()).unwrap();
+        let text = format!(
+            "compare_snapshots({id}, present()); ? snapshot_diff(\"created\", Path, _, _);"
+        );
+        let (rows, slices) = run_query(&mut node, &text);
+        assert_eq!(rows.len() as i64, names + 2);
+        slices
+    };
+    assert!(work(2_000) < 5 * work(500));
 }
 
 #[test]

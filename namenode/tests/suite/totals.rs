@@ -1,13 +1,12 @@
 //! Directory totals, compared with their definition over all files.
 
 use crate::driver::*;
-use crate::helpers::{Random, declare_tree};
-use boomfs_namenode::{queries, rules};
+use crate::helpers::{Random, run_query};
+use boomfs_namenode::rules;
 use overlog::api::{Options, Time};
 use overlog::check::{CompileOptions, compile};
 use overlog::node::Node;
 use overlog::plan::lag::late_views;
-use overlog::query::{Limits, Selection, Status};
 use overlog::{Row, Value};
 use std::sync::Arc;
 
@@ -20,26 +19,11 @@ const ORACLE: &str = "
         under(Dir, Below), dentry(Below, _, Ino), inode(Ino, Kind, Size: Size, Allocated: Allocated), Kind != dir;
     ? r(Dir, sum<Files>, sum<Dirs>, sum<Bytes>, sum<Allocated>) :- share(Dir, _, Files, Dirs, Bytes, Allocated);";
 
-/// The sorted rows of a query, and its work in hundreds of steps.
+/// As [`run_query`], for rows of integers.
 fn evaluate(node: &mut Node, text: &str) -> (Vec<Vec<i64>>, usize) {
-    declare_tree(node);
-    let query = queries::prepare(node, text, 0, &|_| None).unwrap_or_else(|why| panic!("{why}"));
-    let limits = Limits {
-        steps: 10_000_000,
-        bytes: 64 << 20,
-    };
-    let mut stream = node.select(&query, &Selection::default(), limits).unwrap();
-    let (mut rows, mut slices) = (Vec::new(), 0);
-    loop {
-        let page = node.advance(&mut stream, 100).unwrap();
-        slices += 1;
-        let ints = |row: &Row| row.values().iter().filter_map(Value::as_int).collect();
-        rows.extend(page.added.iter().map(ints));
-        if page.status == Status::Finished {
-            rows.sort();
-            return (rows, slices);
-        }
-    }
+    let (rows, slices) = run_query(node, text);
+    let ints = |row: &Vec<Value>| row.iter().filter_map(Value::as_int).collect();
+    (rows.iter().map(ints).collect(), slices)
 }
 
 fn query(c: &mut Driver, text: &str) -> Vec<Vec<i64>> {
