@@ -115,7 +115,7 @@ pub async fn diff(
     let Caller { uid, gid, groups } = call.caller();
     let compare = format!("compare_snapshots({older}, {newer});");
     let denied = format!(
-        "{compare} listed(Id, Above) :- touched_path(Id, Ino), touched_walk(Id, Ino, Above); \
+        "{compare} listed(Id, Above) :- walked_path(Id, Dir), touched_walk(Id, Dir, Above); \
          listed(Id, Ino) :- lone_entry(Id, _, Ino); \
          ? r(0, \"\", \"\") :- listed(Id, Ino), version_at(Id, Ino, inode_version(Attr, _, _, Xattrs)), \
          attributes(Kind: dir) := Attr, version_denies(caller({uid}, {gid}, {groups:?}), 5, Attr, Xattrs);"
