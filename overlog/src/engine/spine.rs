@@ -1,6 +1,7 @@
 //! Arrangements of packed rows: keys and values in byte slabs instead of vectors of objects, and keys with their hashes.
 
 mod merger;
+mod prefix_filter;
 mod slab;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Packed rows in a slab of bytes, and the hash index of a slab of keys.
 
+use super::prefix_filter::{PrefixFilter, prefix};
 use crate::engine::offsets::OffsetList;
 use crate::packed::Row;
 use differential_dataflow::trace::implementations::BatchContainer;
@@ -68,7 +69,10 @@ impl Slab<true> {
             // Reading the slots of a group first lets their cache misses overlap.
             let mut touched = 0;
             for (at, hashed) in (first..len).zip(&mut hashes) {
-                *hashed = hash(self.index(at));
+                let key = self.index(at);
+                *hashed = hash(key);
+                let shared = hash(prefix(key));
+                self.places.filter.insert(shared);
                 touched |= self.places.first_slot(*hashed);
             }
             std::hint::black_box(touched);
@@ -88,6 +92,9 @@ impl Slab<true> {
         if self.places.slots.is_empty() {
             let at = self.advance(0, self.len(), |k| k < key);
             return (self.get(at) == Some(key)).then_some(at);
+        }
+        if !self.places.filter.may_contain(self::hash(prefix(key))) {
+            return None;
         }
         self.places.find(hash, |at| self.index(at) == key)
     }
@@ -116,7 +123,10 @@ impl Slab<true> {
 impl<const KEYS: bool> Slab<KEYS> {
     /// The approximate memory in use.
     pub(crate) fn size(&self) -> usize {
-        self.bytes.len() + self.ends.size() + 4 * self.places.slots.len()
+        self.bytes.len()
+            + self.ends.size()
+            + 4 * self.places.slots.len()
+            + self.places.filter.size()
     }
 
     pub(super) fn allocate(rows: usize, bytes: usize, hashed: bool) -> Self {
@@ -217,6 +227,7 @@ impl<const KEYS: bool> PushInto<Row> for Slab<KEYS> {
 #[derive(Default)]
 struct KeyIndex {
     slots: Vec<u32>,
+    filter: PrefixFilter,
     keys: usize,
     capacity: usize,
     /// The number of position bits in a slot.
@@ -245,6 +256,7 @@ impl KeyIndex {
         };
         KeyIndex {
             slots: vec![0; slots],
+            filter: PrefixFilter::with_capacity(capacity),
             keys: 0,
             capacity,
             bits,
