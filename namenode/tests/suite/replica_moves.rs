@@ -437,6 +437,20 @@ fn the_balancer_evens_out_usage_within_its_bandwidth_and_survives_a_restart() {
 }
 
 #[test]
+fn the_balancer_moves_shared_blocks() {
+    let mut m = Model::new(1, &["a", "b"]);
+    m.file("f", 10, &[0]);
+    let source = m.c.lookup(1, "f", false).unwrap().ino;
+    let target = m.c.attr(&mut m.a, create(1, "g")).ino;
+    let clone = cmd("clone_blocks", target, "", [source, 0, 0].map(i));
+    m.c.ok(&mut m.a, clone);
+    assert_eq!(m.c.column("block", 1), [0; 10]);
+    m.admin("start_balancer", &[100 * BYTES, 10]);
+    assert_eq!(m.finish_balance(), s("balanced"));
+    assert_eq!(m.counts(), [5, 5]);
+}
+
+#[test]
 fn the_balancer_stalls_rather_than_share_a_host_and_can_be_stopped() {
     let mut m = Model::new(2, &["a", "b", "b", "c"]);
     m.file("f", 20, &[0, 1]);
