@@ -7,8 +7,12 @@ use overlog::{Node, Prepared, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub const SOURCES: [(&str, &str); 3] = [
+pub const SOURCES: [(&str, &str); 4] = [
     ("queries/snapshots.olg", include_str!("snapshots.olg")),
+    (
+        "queries/snapshot_space.olg",
+        include_str!("snapshot_space.olg"),
+    ),
     ("queries/past.olg", include_str!("past.olg")),
     ("queries/past_totals.olg", include_str!("past_totals.olg")),
 ];
@@ -124,7 +128,11 @@ fn read_past(program: &mut Program, query: &mut Rule) {
     let mut replaced: BTreeMap<RelId, RelId> = NAMESPACE.iter().filter_map(past).collect();
     let namespace: BTreeSet<RelId> = replaced.keys().copied().collect();
     let source = |rel: &RelId| program.relation(*rel).span.source;
-    let own = replaced.values().copied().chain(program.find("compared"));
+    let others = ["compared", "snapshot_space"].map(|name| program.find(name));
+    let own = replaced
+        .values()
+        .copied()
+        .chain(others.into_iter().flatten());
     let own_sources: BTreeSet<_> = own.map(|rel| source(&rel)).collect();
     let views: Vec<RelId> = reads_through(program, &query.body)
         .into_iter()
