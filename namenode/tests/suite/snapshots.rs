@@ -219,13 +219,20 @@ fn snapshots_never_change_and_all_space_returns() {
             let found = query_tree(c, *dir, Some(*id));
             assert_eq!(found, *rows, "seed {seed}, snapshot {name}");
         }
+        // Deleted files are freed first, so that only the snapshots free blocks below.
+        pass(c, a, &nodes, 5);
         while !taken.is_empty() {
             for (_, name, top, live, ..) in &taken {
                 assert_eq!(tree(c, *top), *live, "seed {seed}, snapshot {name}");
             }
-            let (dir, name, ..) = taken.remove(random.below(taken.len()));
+            let (dir, name, .., id, _) = taken.remove(random.below(taken.len()));
+            let stored = |c: &mut Driver| c.column("block", 4).iter().sum::<i64>();
+            let query = format!("? r(Bytes) :- snapshot_space({id}, Bytes);");
+            let (before, (predicted, _)) = (stored(c), run_query(&mut c.node, &query));
             c.ok(a, delete_snapshot(dir, &name));
             pass(c, a, &nodes, 2);
+            let freed = i(before - stored(c));
+            assert_eq!(predicted, [[freed]], "seed {seed}, snapshot {name}");
         }
         c.batch(a, &[remove_tree(1, "t"), remove_tree(1, "u")]);
         pass(c, a, &nodes, 30);
@@ -336,6 +343,64 @@ fn the_work_of_a_diff_is_linear_in_the_size_of_a_new_directory() {
         slices
     };
     assert!(work(2_000) < 5 * work(500));
+}
+
+#[test]
+fn the_work_of_listing_space_does_not_grow_with_the_snapshots_that_share_a_block() {
+    let work = |snapshots: usize| {
+        let (mut c, mut a, nodes) = cluster(1, 1);
+        let (c, a) = (&mut c, &mut a);
+        c.batch(a, &DIRS.map(|dir| mkdir(1, dir)));
+        let (ino, _) = file(c, a, "t/a/b/f", &nodes, &[100; 100]);
+        for number in 0..snapshots {
+            take(c, a, &nodes, 1, &format!("s{number}"));
+        }
+        c.ok(a, resize(ino, 0));
+        assert_eq!(c.rows("past_block").len(), 100);
+        let (rows, slices) = run_query(&mut c.node, "? r(Id) :- snapshot_space(Id, 0);");
+        assert_eq!(rows.len(), snapshots);
+        slices
+    };
+    assert!(work(20) < 2 * work(2));
+}
+
+#[test]
+fn a_saved_directory_does_not_bring_later_entries_into_a_snapshot() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    let [dir, _] = ["t", "u"].map(|name| c.attr(a, mkdir(1, name)).ino);
+    let [first, second, replaced, added, replacing] =
+        ["t/f", "t/g", "t/h", "u/f", "u/g"].map(|path| c.attr(a, create(1, path)).ino);
+    let top = take(c, a, &nodes, dir, "s");
+    let (before, id) = (tree(c, top), c.column("snapshot", 0)[0]);
+    c.ok(a, chmod(first, 0o111));
+    let diff = format!("compare_snapshots({id}, present()); ? r(P) :- snapshot_diff(_, P, _, _);");
+    assert_eq!(run_query(&mut c.node, &diff).0, [[s("/t/f")]]);
+    c.ok(a, rename(1, "u/f", 1, "t/new"));
+    c.ok(a, rename(1, "u/g", 1, "t/h"));
+    c.batch(a, &[second, added, replacing].map(|ino| chmod(ino, 0o111)));
+    assert_eq!(c.column("past_inode", 0), [dir, first, second, replaced]);
+    assert_eq!(tree(c, top), before);
+}
+
+#[test]
+fn a_diff_finds_changes_that_keep_the_mode_and_modification_time() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    let [tagged, same] = ["tagged", "same"].map(|name| c.attr(a, create(1, name)));
+    take(c, a, &nodes, 1, "s");
+    c.ok(
+        a,
+        setxattr(tagged.ino, "user.a", Some(Value::bytes([1])), None),
+    );
+    c.ok(a, chmod(same.ino, same.mode));
+    let id = c.column("snapshot", 0)[0];
+    let diff =
+        format!("compare_snapshots({id}, present()); ? snapshot_diff(Change, Path, _, Kind);");
+    assert_eq!(
+        run_query(&mut c.node, &diff).0,
+        [["modified", "/tagged", "", "file"].map(s)]
+    );
 }
 
 #[test]
