@@ -29,9 +29,15 @@ fn compare(env: &TestEnv, fixture: &str, script: &str) -> Result<()> {
     let binary = env!("CARGO_BIN_EXE_boomfs");
     // Keys may be added to JSON output. Those releases showed outdated times and link counts for directories in `inode`.
     let comparable = r#"sed -E 's/"max_(files|bytes)":[0-9]+,//g; /"Kind":"dir".*"Nlink":/d'"#;
+    // Queries of those releases returned the rows of each partition.
+    let mode = if fixture.starts_with("0.1.") {
+        "BOOMFS_PER_PARTITION=1"
+    } else {
+        ""
+    };
     let diff = format!(
         "{comparable} '{FIXTURES}/{fixture}.{script}' >expected && \
-         BOOMFS_PER_PARTITION=1 BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {comparable} | diff expected -"
+         {mode} BOOMFS='{binary}' '{FIXTURES}/{script}.sh' mnt | {comparable} | diff expected -"
     );
     env.sh(&env.path("."), &diff).map(drop)
 }
@@ -84,9 +90,50 @@ fn directories_of_format_4_open_with_their_contents() -> Result<()> {
 }
 
 #[test]
+fn directories_of_format_5_open_with_their_contents() -> Result<()> {
+    require_fuse!();
+    for fixture in ["0.2.0/killed", "0.2.0/uneven"] {
+        let env = unpack(fixture)?;
+        upgrade(&env, fixture, &["--insecure"])
+            .context(fixture)?
+            .stop()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn snapshots_views_and_segments_of_format_5_open_also_from_a_backup() -> Result<()> {
+    require_fuse!();
+    let (fixture, flags) = ("0.2.0/snapshots", ["--insecure"]);
+    let env = unpack(fixture)?;
+    env.sh(&env.path("data/datanode-1"), "grep -rq srep segments")?;
+    for is_restored in [false, true] {
+        if is_restored {
+            env.boomfs(&["restore", "backup", "--data", "data", "--replace"])?
+                .ok()?;
+        }
+        let up = Up::start(&env, &flags)?;
+        compare(&env, fixture, "contents")?;
+        compare(&env, fixture, "history")?;
+        up.stop()?;
+    }
+    upgrade(&env, fixture, &flags)?.stop()
+}
+
+#[test]
 fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result<()> {
     require_fuse!();
-    let (fixture, flags) = ("0.1.2/partitioned", ["--insecure"]);
+    upgrade_partitioned("0.1.2/partitioned")
+}
+
+#[test]
+fn partitions_trash_and_backups_of_format_5_open_with_their_contents() -> Result<()> {
+    require_fuse!();
+    upgrade_partitioned("0.2.0/partitioned")
+}
+
+fn upgrade_partitioned(fixture: &str) -> Result<()> {
+    let flags = ["--insecure"];
     let env = unpack(fixture)?;
     let up = Up::start(&env, &flags)?;
     compare(&env, fixture, "contents")?;
@@ -143,7 +190,7 @@ fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<(
 #[test]
 fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     require_fuse!();
-    for fixture in ["0.1.1/clean", "0.1.2/clean"] {
+    for fixture in ["0.1.1/clean", "0.1.2/clean", "0.2.0/clean"] {
         let env = unpack(fixture)?;
         let up = Up::start(&env, &["--insecure"])?;
         compare(&env, fixture, "contents").context(fixture)?;
@@ -156,7 +203,7 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
 #[test]
 fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
     require_fuse!();
-    ["0.1.1/secure", "0.1.2/secure"]
+    ["0.1.1/secure", "0.1.2/secure", "0.2.0/secure"]
         .into_iter()
         .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))
 }

@@ -1,7 +1,7 @@
 //! Rule levels: a log entry means to today's rules what it meant to the release that wrote it.
 
 use crate::driver::*;
-use crate::order::{LEVEL_0_OPS, LEVEL_1_OPS, draw, seed, stage};
+use crate::order::{ALL_OPS, LEVEL_0_OPS, LEVEL_1_OPS, draw, seed, stage};
 use crate::salvage::{file, rejoin_with, run_salvage};
 use overlog::ir::Program;
 use overlog::{CompileOptions, Row, Value, compile};
@@ -10,8 +10,8 @@ use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-/// The release of each earlier rule level.
-const RELEASES: [&str; 2] = ["0.1.1", "0.1.2"];
+/// The release that introduced each rule level.
+const RELEASES: [&str; 3] = ["0.1.1", "0.1.2", "0.2.0"];
 
 fn untar(level: usize, args: &[&str]) -> String {
     let root = env!("CARGO_MANIFEST_DIR");
@@ -42,8 +42,10 @@ fn old_store(level: usize) -> Driver {
             ("read_request", "ask"),
             ("incremental_report", "received"),
         ] {
-            old.aliases
-                .insert((old.find(released).unwrap(), None), name.to_owned());
+            if old.find(name).is_none() {
+                old.aliases
+                    .insert((old.find(released).unwrap(), None), name.to_owned());
+            }
         }
         for relation in &mut old.relations {
             if let Some(rel) = today.find(&relation.name).filter(|_| relation.is_table()) {
@@ -56,7 +58,7 @@ fn old_store(level: usize) -> Driver {
 }
 
 /// Applies a log under both programs and compares the replicated tables after every slot. Returns today's store.
-fn replay(level: usize, log: &[Value]) -> Driver {
+pub fn replay(level: usize, log: &[Value]) -> Driver {
     let (mut old, mut new) = (old_store(level), Driver::blank());
     for batch in log {
         old.decide(batch.clone());
@@ -89,6 +91,11 @@ fn random_logs_of_level_0_keep_their_meaning() {
 #[test]
 fn random_logs_of_level_1_keep_their_meaning() {
     replay_random_logs(1, LEVEL_1_OPS);
+}
+
+#[test]
+fn random_logs_of_level_2_keep_their_meaning() {
+    replay_random_logs(2, ALL_OPS);
 }
 
 fn replay_random_logs(level: usize, ops: usize) {
@@ -275,6 +282,26 @@ fn released_relations_keep_their_stored_names_columns_and_keys() {
         assert_eq!(
             (today.stored_name(rel), &columns, &new.keys),
             (&*old.name, &old.columns, &old.keys)
+        );
+    }
+}
+
+/// From 0.2.0 on, a release has aliases itself, so both names of a relation must stay.
+#[test]
+fn relations_of_level_2_keep_their_names_columns_and_keys() {
+    let today = boomfs_namenode::rules::program().unwrap();
+    let released = released(2, "namenode.olg");
+    for old in &released.relations {
+        let is_peer_message = old.location.is_some_and(|at| old.columns[at].name == "To");
+        if old.is_event() && !is_peer_message || old.name.starts_with('$') {
+            continue;
+        }
+        let [old_rel, rel] =
+            [&*released, &today].map(|rules| rules.find(&old.name).expect(&old.name));
+        let new = today.relation(rel);
+        assert_eq!(
+            (today.stored_name(rel), &new.columns, &new.keys),
+            (released.stored_name(old_rel), &old.columns, &old.keys)
         );
     }
 }

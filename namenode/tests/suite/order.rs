@@ -73,7 +73,7 @@ pub struct Draw {
 /// The number of choices of an operation at rule levels 0 and 1, and in total.
 pub const LEVEL_0_OPS: usize = 31;
 pub const LEVEL_1_OPS: usize = 43;
-const ALL_OPS: usize = 43;
+pub const ALL_OPS: usize = 43;
 
 pub fn draw(ops: usize) -> impl Strategy<Value = Draw> {
     let short = || prop_oneof![6 => prop::collection::vec(0..7_usize, 1), 2 => prop::collection::vec(0..7_usize, 2..4)];

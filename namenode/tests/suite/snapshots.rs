@@ -381,6 +381,7 @@ fn a_saved_directory_does_not_bring_later_entries_into_a_snapshot() {
     c.batch(a, &[second, added, replacing].map(|ino| chmod(ino, 0o111)));
     assert_eq!(c.column("past_inode", 0), [dir, first, second, replaced]);
     assert_eq!(tree(c, top), before);
+    crate::levels::replay(2, &c.log);
 }
 
 #[test]
@@ -471,6 +472,7 @@ fn files_that_share_an_incomplete_block_are_salvaged() {
         (c.column("missing", 0), c.column("block", 4), lost(c).len()),
         (vec![], vec![70], 2)
     );
+    crate::levels::replay(2, &c.log);
 }
 
 #[test]
