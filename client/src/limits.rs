@@ -147,6 +147,9 @@ pub const NAME: usize = 255;
 /// Maximum length of a symlink target, in bytes.
 pub const TARGET: usize = 4095;
 
+/// How long the client waits for a callback that inspects a process. That process may itself be waiting for the client.
+pub const INSPECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How often the client checks whether a multipart append will continue.
 pub const APPEND_POLL: Duration = Duration::from_secs(1);
 

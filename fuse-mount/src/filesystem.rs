@@ -6,6 +6,7 @@ use crate::counters::Call;
 use crate::eager;
 use crate::handles::OpenFile;
 use crate::ops::locks::LockRequest;
+use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, name_at};
 use boomfs_client::{Ino, Mode, SetAttr};
@@ -127,7 +128,7 @@ macro_rules! answer {
                 Some(Err(error)) => $reply.error($state.conclude(&$ticket, error).await),
                 None => {
                     $reply.error(Errno::EINTR);
-                    let _result = work.await;
+                    let _result = procfs::after_reply(work).await;
                     $ticket.outdated().for_each(|ino| $state.distrust_pages(ino));
                     $(if let Ok($unused) = _result {
                         $discard;

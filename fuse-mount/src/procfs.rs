@@ -1,12 +1,18 @@
 //! Facts about a calling thread that FUSE requests do not carry, read from `/proc`.
 //!
 //! A thread outside the pid namespace of the mount has the id 0 and is not visible.
+//!
+//! **Invariant:** a read that can block runs through [`isolated`], or the client's equivalent. Most files of a process
+//! need a lock that `exec` holds while it closes descriptors, and so waits for this mount. `maps` and `mem` also need
+//! the lock of the memory map. The others may be read directly only while their thread waits for the reply to a request
+//! other than a flush, because `exec` takes its lock after all other threads of the process have exited.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::Ino;
+use boomfs_io::Io;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,6 +21,33 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
+
+/// How long a request waits for a read that can block.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    /// Set while an operation continues after its reply.
+    static ANSWERED: ();
+}
+
+/// Runs reads that can block. `None` if they do, as for a thread that is not visible.
+pub(crate) async fn isolated<T: Send + 'static>(
+    read: impl FnOnce() -> Option<T> + Send + 'static,
+) -> Option<T> {
+    static IO: LazyLock<Io> = LazyLock::new(Io::real);
+    IO.isolated(READ_TIMEOUT, read).await.flatten()
+}
+
+/// Finishes the operation of an abandoned request. Its caller is not visible any more: a thread in `exec` may have
+/// taken over the ID.
+pub(crate) async fn after_reply<F: Future>(work: F) -> F::Output {
+    ANSWERED.scope((), work).await
+}
+
+fn is_visible(thread: u32) -> bool {
+    thread != 0 && *IS_OURS && ANSWERED.try_get().is_err()
+}
 
 /// Whether `/proc` belongs to this process's pid namespace. If not, the ids in requests name unrelated processes there.
 static IS_OURS: LazyLock<bool> = LazyLock::new(|| {
@@ -23,7 +56,7 @@ static IS_OURS: LazyLock<bool> = LazyLock::new(|| {
 });
 
 fn path(thread: u32, name: &str) -> Option<String> {
-    (thread != 0 && *IS_OURS).then(|| format!("/proc/{thread}/{name}"))
+    is_visible(thread).then(|| format!("/proc/{thread}/{name}"))
 }
 
 fn read(thread: u32, name: &str) -> Option<Vec<u8>> {
@@ -105,9 +138,15 @@ fn id_map(thread: u32, name: &str) -> Option<Vec<Range<u32>>> {
     )
 }
 
-/// Whether a signal will terminate a thread or is doing so; `None` if the thread is not visible.
-pub(crate) fn is_being_killed(thread: u32) -> Option<bool> {
-    Some(has_fatal_signal(&read(thread, "status")?) || exits_on_signal(&read(thread, "stat")?)?)
+/// Whether a pending signal will terminate a thread; `None` if the thread is not visible.
+pub(crate) async fn is_being_killed(thread: u32) -> Option<bool> {
+    let read = move || Some(read(thread, "status").map(|status| has_fatal_signal(&status)));
+    isolated(read).await.unwrap_or(Some(false))
+}
+
+/// Whether a thread has taken a fatal signal. That cannot change while it waits for a reply.
+pub(crate) async fn is_dying(thread: u32) -> bool {
+    isolated(move || exits_on_signal(&read(thread, "stat")?)).await == Some(true)
 }
 
 /// The signal is no longer pending while the dying thread closes its files.
@@ -151,7 +190,9 @@ pub(crate) fn system_call_line(thread: u32) -> Option<String> {
         Some(std::str::from_utf8(line.get(..length)?).ok()?.to_owned())
     };
     LAST.with_borrow_mut(|last| {
-        let kept = last.as_ref().filter(|(known, _)| *known == thread);
+        let kept = last
+            .as_ref()
+            .filter(|(known, _)| *known == thread && is_visible(thread));
         // The read fails if that thread has exited, even if another one has its ID now.
         kept.and_then(|(_, file)| line_of(file)).or_else(|| {
             let file = File::open(path(thread, "syscall")?).ok()?;

@@ -230,7 +230,12 @@ impl Ticket {
         let unseen = || {
             interrupt.initialized() && self.may_fail_spuriously() && since.elapsed() >= UNSEEN_GRACE
         };
-        while !procfs::is_being_killed(self.thread).unwrap_or_else(unseen) {
+        let is_dying = procfs::is_dying(self.thread).await;
+        while !is_dying
+            && !procfs::is_being_killed(self.thread)
+                .await
+                .unwrap_or_else(unseen)
+        {
             tokio::time::sleep(RECHECK).await;
         }
         let completion = self.completion.get_or_init(Event::default);

@@ -271,8 +271,7 @@ impl SystemCall {
                 .collect()
         };
         // The read waits for the process's memory map, whose holder may be waiting for a reply from this mount.
-        let paths: Option<_> = tokio::task::spawn_blocking(read).await.ok().flatten();
-        Paths(paths.unwrap_or_default())
+        Paths(procfs::isolated(read).await.unwrap_or_default())
     }
 
     /// The calls that newer architectures have only in their `at` form.

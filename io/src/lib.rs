@@ -11,6 +11,7 @@
 pub mod address;
 mod file;
 mod handshake;
+mod isolated;
 pub mod keyring;
 #[doc(hidden)]
 pub mod mac;

@@ -6,7 +6,7 @@ use crate::shortage::{self, RETRY_PAUSE, is_full, is_shortage};
 use crate::task::boxed;
 use crate::task_thread::TaskThread;
 use crate::trust::{self, Keys};
-use crate::{handshake, real, sim};
+use crate::{handshake, isolated, real, sim};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,6 +132,19 @@ impl Io {
                 let done = tokio::time::timeout(node.true_span(d), f).await;
                 node.while_alive(done.map_err(elapsed)).await
             }
+        }
+    }
+
+    /// Runs a call that may block indefinitely on a thread that nothing else needs. `None` if it has not returned
+    /// within `limit`. In a simulation it must not block.
+    pub async fn isolated<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        match &self.inner {
+            Inner::Real(_) => isolated::call(limit, call).await,
+            Inner::Sim(_) => Some(call()),
         }
     }
 

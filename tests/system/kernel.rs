@@ -251,3 +251,47 @@ fn a_stop_flushes_more_open_files_than_it_closes_at_once() -> Result<()> {
     }
     up.stop()
 }
+
+/// `exec` closes a written file while it holds the lock of the process's files in `/proc`. The mount then looks for a
+/// fatal signal, and for mappings of a locked file when another mount wants the lock.
+#[test]
+fn a_slow_close_in_exec_does_not_block_the_mount() -> Result<()> {
+    require_fuse!();
+    const PROGRAM: &str = "import fcntl, os, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+log = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
+fcntl.lockf(log, fcntl.LOCK_EX); os.write(log, b'one'); os.fsync(log)
+print('ready', flush=True); signal.sigwait([signal.SIGUSR1])
+os.write(log, b'two'); print('exec', flush=True); os.execv('/bin/true', ['true'])";
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let mut programs = Vec::new();
+    // More than the mount has runtime threads.
+    for number in 0..=std::thread::available_parallelism()?.get() {
+        let mut command = Command::new("python3");
+        command
+            .args(["-c", PROGRAM])
+            .arg(mounts.place(0)?.join(number.to_string()));
+        let mut program = Process::start("a program", &mut command)?;
+        program.ready(MINUTE)?;
+        programs.push(program);
+    }
+    mounts.cluster.pause_datanode(0, true)?;
+    for program in &mut programs {
+        program.signal(Signal::USR1)?;
+        program.line(MINUTE, |line| line == "exec")?;
+    }
+    // The fault must outlast the grace period of a request.
+    let script =
+        "sleep 2; for file in mount-1/*; do flock $file true & done; sleep 1; touch mount-0/other";
+    env.sh(&env.path("."), script)?;
+    mounts.cluster.pause_datanode(0, false)?;
+    for (number, program) in programs.iter_mut().enumerate() {
+        ensure!(program.wait(MINUTE)?.success(), "{:?}", program.stderr());
+        assert_eq!(
+            fs::read(mounts.place(1)?.join(number.to_string()))?,
+            b"onetwo"
+        );
+    }
+    Ok(())
+}

@@ -113,20 +113,25 @@ impl FileWriter {
         *self.open.pinned.lock() = Some(pinned);
         let open = Arc::downgrade(&self.open);
         boomfs_io::spawn(async move {
+            let is_same = |pinned: &mut PinnedLease| pinned.since_ns == since_ns;
+            let mut comes = comes;
             for asked in 1..=limits::APPEND_POLLS {
                 io.sleep(limits::APPEND_POLL).await;
-                let Some(open) = open.upgrade() else { return };
-                let comes = asked < limits::APPEND_POLLS && comes();
-                let mut pinned = open.pinned.lock();
                 // A later part may have pinned the lease again.
-                let is_same = |pinned: &mut PinnedLease| pinned.since_ns == since_ns;
-                if !pinned.as_mut().is_some_and(is_same) {
+                if !open
+                    .upgrade()
+                    .is_some_and(|open| open.pinned.lock().as_mut().is_some_and(is_same))
+                {
                     return;
                 }
-                if !comes {
-                    *pinned = None;
-                    return;
+                let ask = move || (asked < limits::APPEND_POLLS && comes()).then_some(comes);
+                match io.isolated(limits::INSPECTION_TIMEOUT, ask).await.flatten() {
+                    Some(returned) => comes = returned,
+                    None => break,
                 }
+            }
+            if let Some(open) = open.upgrade() {
+                open.pinned.lock().take_if(is_same);
             }
         });
     }

@@ -47,6 +47,7 @@ impl State {
         let Some(attr) = self.privileged(ino).await? else {
             return Ok(());
         };
+        requester.load_credentials().await;
         let clears = kill_set_id.unwrap_or_else(|| !requester.has(CAP_FSETID))
             || requester.is_known_unprivileged();
         let mode = if clears {

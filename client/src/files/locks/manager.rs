@@ -74,10 +74,21 @@ impl Locks {
         self.files.lock().get(&ino).cloned()
     }
 
+    /// Whether a holder of a lock has the file mapped, or cannot be inspected.
+    async fn may_be_mapped(&self, ino: Ino, table: &Table) -> bool {
+        if table.is_empty() || self.shared.is_mapped.get().is_none() {
+            return false;
+        }
+        let (shared, pids) = (Arc::clone(&self.shared), table.pids());
+        let is_mapped = move |pid| shared.is_mapped.get().is_some_and(|is| is(pid, ino));
+        let inspect = move || pids.into_iter().any(is_mapped);
+        let found = self.meta.io.isolated(limits::INSPECTION_TIMEOUT, inspect);
+        found.await.unwrap_or(true)
+    }
+
     /// The locks to publish to other clients.
-    fn claim(&self, ino: Ino, table: &Table) -> Vec<FileLock> {
-        let is_mapped = |pid| self.shared.is_mapped.get().is_some_and(|is| is(pid, ino));
-        if table.pids().into_iter().any(is_mapped) {
+    async fn claim(&self, ino: Ino, table: &Table) -> Vec<FileLock> {
+        if self.may_be_mapped(ino, table).await {
             return vec![WHOLE];
         }
         let locks = table.summary();
@@ -147,7 +158,7 @@ impl Locks {
         let downgrades = state.table.downgrades(by.owner, &lock);
         let mut published = None;
         if !self.is_delegated(&state) {
-            let locks = self.claim(ino, &table);
+            let locks = self.claim(ino, &table).await;
             if !self.is_published(&state, &locks) {
                 if downgrades {
                     self.flush_all().await;
@@ -280,9 +291,11 @@ impl Locks {
         file.update_holders(&state);
         // Locks of an expired session are already released.
         let is_current = state.epoch == self.meta.session.epoch();
-        let now = self.claim(ino, &state.table);
-        if is_current && !state.delegated && (state.in_doubt || now != state.published) {
-            self.flush_and_publish(&mut state, ino, now).await;
+        if is_current && !state.delegated {
+            let now = self.claim(ino, &state.table).await;
+            if state.in_doubt || now != state.published {
+                self.flush_and_publish(&mut state, ino, now).await;
+            }
         }
         drop(state);
         file.fairness.lock().release(self.meta.io.mono_ns());
@@ -335,7 +348,7 @@ impl Locks {
         if here.is_some() || self.is_delegated(&state) {
             return Ok(here);
         }
-        let locks = self.claim(ino, &state.table);
+        let locks = self.claim(ino, &state.table).await;
         let (_, others, _) = self.publish(&mut state, ino, locks, false, false).await?;
         let other = others.into_iter().find(|other| exclude(other, &lock));
         let by = LockOwner { owner: 0, pid: 0 };
@@ -377,7 +390,7 @@ impl Locks {
     async fn return_delegation(&self, ino: Ino, file: &LockedFile) {
         let mut state = file.state.lock().await;
         if state.epoch == self.meta.session.epoch() && (state.delegated || state.in_doubt) {
-            let locks = self.claim(ino, &state.table);
+            let locks = self.claim(ino, &state.table).await;
             self.flush_and_publish(&mut state, ino, locks).await;
         }
     }
