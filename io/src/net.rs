@@ -111,6 +111,14 @@ impl Stream {
         Stream { inner, met }
     }
 
+    /// Makes a simulated stream keep unflushed bytes, so that a simulation without keys also finds a missing flush.
+    pub(crate) fn buffered_like_tls(mut self) -> Stream {
+        if let StreamInner::Sim(stream) = &mut self.inner {
+            stream.write_half().buffers = true;
+        }
+        self
+    }
+
     pub(crate) fn into_inner(self) -> StreamInner {
         self.inner
     }

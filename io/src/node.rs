@@ -221,7 +221,8 @@ impl Io {
             let stream = match &self.inner {
                 Inner::Real(_) => real::connect(addr).await.map(Stream::real),
                 Inner::Sim(node) => node.connect(addr).await.map(Stream::sim),
-            }?;
+            }?
+            .buffered_like_tls();
             match &self.keys {
                 Some(keys) => handshake::connect(stream, keys, role).await,
                 None => Ok(stream),
@@ -237,6 +238,7 @@ impl Io {
     /// # Errors
     /// `TimedOut`, or `PermissionDenied` for an untrusted certificate.
     pub async fn greet(&self, stream: Stream, deadline: Duration) -> io::Result<Stream> {
+        let stream = stream.buffered_like_tls();
         match &self.keys {
             Some(keys) => {
                 self.timeout(deadline, handshake::accept(stream, keys))

@@ -9,6 +9,9 @@
 //! * Time has the 1 ms resolution of tokio's timers.
 //! * Streams are ordered and reliable, and buffer at most [`STREAM_BUFFER`] bytes each way. Each write has a random
 //!   latency. A partition delays bytes until it heals, as with TCP.
+//! * A node's streams share its link, which has a rate in each direction.
+//! * A stream from `Io::connect` or `Io::greet` buffers like TLS, even without keys: it accepts up to [`STREAM_BUFFER`]
+//!   bytes more than the socket takes, and sends them only during a later write or flush.
 //! * On a paused node, disk, network and timer operations wait, but the clocks keep running.
 //! * A crash resets the node's streams and releases its locks. Operations on its old [`Io`](crate::Io) never
 //!   complete. [`World::node`] starts the next incarnation.
@@ -33,7 +36,7 @@ pub use world::World;
 
 use clock::Clock;
 use disk::Disk;
-use net::Net;
+use net::{Interface, Net};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::collections::BTreeMap;
@@ -88,6 +91,7 @@ struct NodeState {
     disk: Disk,
     clock: Clock,
     next_port: u16,
+    interface: Interface,
     fail_next_sync: bool,
     injection: Option<Injection>,
     sync_delay_ms: u64,
@@ -134,6 +138,7 @@ impl NodeState {
             disk: Disk::new(CAPACITY),
             clock: Clock::default(),
             next_port: 40_000,
+            interface: Interface::default(),
             fail_next_sync: false,
             injection: None,
             sync_delay_ms: SYNC_DELAY_MS,

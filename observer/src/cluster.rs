@@ -17,7 +17,6 @@ use boomfs_wire::{Answer, FromObserver, ObserverInfo, ReadOp, ToObserver, role};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -160,7 +159,6 @@ async fn connect(
             && write_message(&mut join.stream, &FromObserver::End, &[])
                 .await
                 .is_ok()
-            && join.stream.flush().await.is_ok()
         {
             *stream = Some(join.stream);
         }
@@ -182,7 +180,6 @@ async fn join(context: &Context, members: &[ObserverInfo], addr: &str) -> Result
     write_message(&mut stream, &request, &[])
         .await
         .map_err(|error| error.to_string())?;
-    stream.flush().await.map_err(|error| error.to_string())?;
     match read_message(&mut stream).await {
         Ok(Some((FromObserver::End, _))) => Ok(stream),
         Ok(Some((FromObserver::Failed(failure), _))) => Err(failure.message),

@@ -3,12 +3,13 @@
 //! timely's threads panic when a connection fails. They therefore get a [`Pipe`], which delivers only whole messages and
 //! ends like an orderly shutdown.
 
+use boomfs_wire::frame::write_flushed;
 use std::io::{self, Cursor, Read, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use timely::communication::allocator::zero_copy::stream::Stream as TimelyStream;
 use timely::communication::networking::MessageHeader;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, BufReader};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -108,10 +109,11 @@ async fn send(
         .await
         .unwrap_or(Some(Vec::new()))
     {
-        writer
-            .write_all(&[&(chunk.len() as u32).to_be_bytes()[..], &chunk].concat())
-            .await?;
-        writer.flush().await?;
+        write_flushed(
+            &mut writer,
+            &[&(chunk.len() as u32).to_be_bytes()[..], &chunk].concat(),
+        )
+        .await?;
     }
     Ok(())
 }

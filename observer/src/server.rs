@@ -15,7 +15,7 @@ use overlog::{Row, Selection, packed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -50,11 +50,10 @@ pub async fn accept(context: Arc<Context>, listener: Listener) -> std::io::Error
 }
 
 async fn send(writer: &mut (impl AsyncWrite + Unpin), message: &FromObserver) -> Option<()> {
-    let write = async {
-        write_message(writer, message, &[]).await.ok()?;
-        writer.flush().await.ok()
-    };
-    timeout(STALL, write).await.ok()?
+    timeout(STALL, write_message(writer, message, &[]))
+        .await
+        .ok()?
+        .ok()
 }
 
 /// `None` if the connection has failed.

@@ -6,7 +6,7 @@ use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromObserver, ToObserver, role};
 use overlog::Value;
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -142,8 +142,6 @@ impl Remote {
         {
             return Ok(Some(error.to_string()));
         }
-        // A failure shows in the next read.
-        _ = writer.flush().await;
         let mut reader = BufReader::new(reader);
         loop {
             let message = match timeout(SILENCE, read_message(&mut reader)).await {

@@ -46,6 +46,9 @@ const MAGIC: u32 = u32::from_le_bytes(*b"BOMF");
 /// How many bytes the CRC covers before the header.
 const CRC_AT: usize = 16;
 
+/// Copying a body of up to this size behind its header costs less than a second write.
+const JOINED_BODY: usize = 16 << 10;
+
 /// Initial capacity of a receive buffer.
 const FIRST_READ: usize = 64 << 10;
 
@@ -358,8 +361,17 @@ pub fn encode_message<M: Serialize + Message>(
     encode(M::KIND, PROTOCOL_VERSION, message, body_len)
 }
 
-/// Writes a message and its body: one write for the frame, one for the body if there is one.
-/// Does not flush.
+/// Writes bytes and flushes them. TLS keeps what a full socket does not take, so without the flush the end of a message
+/// would wait for the next one. This module offers no write without it.
+///
+/// # Errors
+/// The connection failed.
+pub async fn write_flushed<W: AsyncWrite + Unpin>(writer: &mut W, bytes: &[u8]) -> io::Result<()> {
+    writer.write_all(bytes).await?;
+    writer.flush().await
+}
+
+/// Writes and flushes a message and its body.
 ///
 /// # Errors
 /// [`FrameError::TooLong`] and [`FrameError::Encode`], before anything is written; [`FrameError::Io`], which leaves the
@@ -369,12 +381,13 @@ where
     M: Serialize + Message,
     W: AsyncWrite + Unpin,
 {
-    let frame = encode_message(message, body.len())?;
-    writer.write_all(&frame).await?;
-    if !body.is_empty() {
-        writer.write_all(body).await?;
+    let mut frame = encode_message(message, body.len())?;
+    if body.len() <= JOINED_BODY {
+        frame.extend_from_slice(body);
+        return Ok(write_flushed(writer, &frame).await?);
     }
-    Ok(())
+    writer.write_all(&frame).await?;
+    Ok(write_flushed(writer, body).await?)
 }
 
 /// Reads the next message and its body; `None` at a clean end of the stream. Canceling the call leaves the connection

@@ -4,7 +4,7 @@ use crate::describe::variant_name;
 use crate::limits;
 use crate::retry::Deadline;
 use boomfs_io::{Io, ReadHalf, WriteHalf};
-use boomfs_wire::frame::{FrameError, encode_message, read_message};
+use boomfs_wire::frame::{FrameError, read_message, write_message};
 use boomfs_wire::{
     BLOCK_TOKEN_EXPIRED, Failure, FromDataNode, NodeAddr, NodeId, ToDataNode, errno, role,
 };
@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 
 /// Why a request to a DataNode failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -141,19 +141,10 @@ impl DataConn {
     ) -> Result<(), NodeError> {
         let addr = &self.addr;
         let why = |e: &dyn fmt::Display| format!("sending to {addr} failed: {e}");
-        let frame = encode_message(message, body.len());
-        let frame = frame.map_err(|e| NodeError::Broken(why(&e)))?;
         let (traffic, len) = (&self.traffic, body.len() as u64);
         traffic.requests.fetch_add(1, Ordering::Relaxed);
         traffic.written_bytes.fetch_add(len, Ordering::Relaxed);
-        let writer = &mut self.writer;
-        let sending = async {
-            writer.write_all(&frame).await?;
-            if !body.is_empty() {
-                writer.write_all(body).await?;
-            }
-            writer.flush().await
-        };
+        let sending = async { Ok(write_message(&mut self.writer, message, body).await?) };
         let sent = self.io.timeout(within, sending).await;
         sent.map_err(|e| NodeError::TimedOut(why(&e)))?
             .map_err(|e| NodeError::of_socket(&e, why(&e)))

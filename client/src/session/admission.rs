@@ -9,7 +9,6 @@ use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno, role};
 use std::io::ErrorKind;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 
 /// The credentials issued to a joining node or client.
 #[derive(Debug)]
@@ -96,7 +95,6 @@ async fn send_hello(
     let mut stream = stream.await?;
     let asked = async {
         write_message(&mut stream, hello, &[]).await?;
-        stream.flush().await?;
         read_message::<FromNameNode, _>(&mut stream).await
     };
     match io.timeout(within, asked).await {

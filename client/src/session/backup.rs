@@ -8,7 +8,6 @@ use boomfs_io::Io;
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 
 const WHAT: &str = "back up the metadata";
 
@@ -27,11 +26,7 @@ impl BackupStream {
     /// ETIMEDOUT if no leader responds within the deadline.
     pub async fn open(io: &Io, config: &Config, key: bool) -> Result<BackupStream, Error> {
         let mut connection = find_leader(io, config).await?;
-        let sent = async {
-            write_message(&mut connection.writer, &ToNameNode::Backup { key }, &[]).await?;
-            connection.writer.flush().await
-        };
-        let sent = sent.await;
+        let sent = write_message(&mut connection.writer, &ToNameNode::Backup { key }, &[]).await;
         sent.map_err(|why| Error::data(errno::ECONNRESET, WHAT, why))?;
         Ok(BackupStream {
             io: io.clone(),

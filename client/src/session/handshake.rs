@@ -7,7 +7,7 @@ use boomfs_wire::{
     ClusterId, Failure, FromNameNode, OTHER_CLUSTER, SessionId, ToNameNode, errno, role,
 };
 use std::io::ErrorKind;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 
 /// An established connection and the contents of its `Welcome`.
 #[derive(Debug)]
@@ -55,7 +55,6 @@ pub async fn handshake(
     let hello = hello();
     let exchange = async {
         write_message(&mut writer, &hello, &[]).await?;
-        writer.flush().await?;
         read_message::<FromNameNode, _>(&mut reader).await
     };
     let Ok(reply) = io.timeout(limits::HELLO_DEADLINE, exchange).await else {

@@ -10,7 +10,6 @@ use crate::proto::namenode::{
 };
 use std::collections::BTreeSet;
 use std::io;
-use tokio::io::AsyncWriteExt;
 
 /// The data in one packet.
 const PACKET: usize = 32 << 10;
@@ -215,7 +214,11 @@ async fn send(
             length: 0,
         };
         let bytes = [&packet::prefix(header, &CRC32C, &[], part), *part].concat();
-        io.timeout(limit, socket.write_all(&bytes)).await??;
+        io.timeout(
+            limit,
+            boomfs_wire::frame::write_flushed(&mut socket, &bytes),
+        )
+        .await??;
     }
     for seqno in 0..parts.len() as i64 {
         let expected = Ack {

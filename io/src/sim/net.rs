@@ -31,6 +31,44 @@ impl Default for Net {
     }
 }
 
+/// The default rate of a link, in bytes per second: 1 Gbit/s.
+const RATE: u64 = 125_000_000;
+
+/// A node's link to the network.
+#[derive(Default)]
+pub(super) struct Interface {
+    /// Bytes per second in each direction, unless it is the default.
+    pub(super) rate: Option<u64>,
+    /// The world time until which the link is sending, and receiving.
+    sending: Duration,
+    receiving: Duration,
+}
+
+impl Interface {
+    fn rate(&self) -> u64 {
+        self.rate.unwrap_or(RATE).max(1)
+    }
+
+    /// The bytes that one stream may have in flight. As with congestion control, a slow link has a short queue.
+    pub(super) fn window(&self) -> usize {
+        usize::try_from(self.rate() / 50)
+            .unwrap_or(usize::MAX)
+            .max(1500)
+    }
+
+    /// Queues bytes, and returns when they have passed. The time is rounded down, because timers round up.
+    pub(super) fn queue(&mut self, now: Duration, bytes: usize, is_outgoing: bool) -> Duration {
+        let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.rate());
+        let until = if is_outgoing {
+            &mut self.sending
+        } else {
+            &mut self.receiving
+        };
+        *until = now.max(*until) + takes;
+        Duration::from_millis((*until - now).as_millis() as u64)
+    }
+}
+
 pub(super) struct Listening {
     pub(super) id: u64,
     /// The IDs and peer addresses of the connections that wait for accept.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -247,7 +247,11 @@ impl SimStream {
         };
         SimStream {
             read,
-            write: SimWrite { link },
+            write: SimWrite {
+                link,
+                unflushed: Bytes::new(),
+                buffers: false,
+            },
             peer,
         }
     }
@@ -458,9 +462,23 @@ impl Drop for SimRead {
 #[derive(Debug)]
 pub(crate) struct SimWrite {
     link: Link,
+    /// Whether a write accepts more than the socket takes, as TLS does.
+    pub(crate) buffers: bool,
+    unflushed: Bytes,
 }
 
 impl SimWrite {
+    fn poll_send(&self, cx: &Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let mut wakers = Vec::new();
+        let put = self
+            .link
+            .node
+            .poll_with(cx, |state| self.put(state, cx, buf, &mut wakers));
+        wakers.into_iter().for_each(Waker::wake);
+        put.unwrap_or(Poll::Pending)
+    }
+
+    /// Passes bytes to the socket.
     fn put(
         &self,
         state: &mut State,
@@ -472,7 +490,7 @@ impl SimWrite {
         link.node.socket_call(state, "send")?;
         let passes =
             state.net.passes(link.conn, Side::Caller) && state.net.passes(link.conn, Side::Callee);
-        let latency = state.net.latency_ms;
+        let (latency, now) = (state.net.latency_ms, state.now());
         let Some(conn) = state.net.conns.get_mut(&link.conn) else {
             return Poll::Ready(Err(reset()));
         };
@@ -486,6 +504,12 @@ impl SimWrite {
             )));
         }
         let to = conn.end(link.side.other()).node.clone();
+        let window = [&link.node.name, &to]
+            .into_iter()
+            .filter_map(|name| state.nodes.get(name))
+            .fold(STREAM_BUFFER, |window, node| {
+                window.min(node.interface.window())
+            });
         let pipe = &mut conn.end(link.side).sent;
         if pipe.end.is_some() {
             return Poll::Ready(Err(broken(
@@ -493,13 +517,20 @@ impl SimWrite {
                 "the connection is shut down for writing",
             )));
         }
-        let n = buf.len().min(STREAM_BUFFER.saturating_sub(pipe.buffered));
+        let n = buf.len().min(window.saturating_sub(pipe.buffered));
         if n == 0 && !buf.is_empty() {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
         let part = buf.get(..n).unwrap_or_default();
-        let wait = Duration::from_millis(state.rng.random_range(latency.0..=latency.1));
+        let mut queue = |name: &str, is_outgoing| {
+            let node = state.nodes.get_mut(name).filter(|_| to != link.node.name);
+            node.map_or(Duration::ZERO, |node| {
+                node.interface.queue(now, n, is_outgoing)
+            })
+        };
+        let queued = queue(&link.node.name, true).max(queue(&to, false));
+        let wait = queued + Duration::from_millis(state.rng.random_range(latency.0..=latency.1));
         let at = pipe.arrival(wait);
         pipe.segments.push_back((at, Bytes::copy_from_slice(part)));
         pipe.buffered += n;
@@ -518,27 +549,32 @@ impl SimWrite {
 
 impl AsyncWrite for SimWrite {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         if buf.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        let mut wakers = Vec::new();
-        let put = self
-            .link
-            .node
-            .poll_with(cx, |state| self.put(state, cx, buf, &mut wakers));
-        wakers.into_iter().for_each(Waker::wake);
-        put.unwrap_or(Poll::Pending)
+        ready!(self.as_mut().poll_flush(cx))?;
+        let sent = ready!(self.poll_send(cx, buf))?;
+        if self.buffers {
+            let kept = buf.get(sent..buf.len().min(sent + STREAM_BUFFER));
+            self.unflushed = Bytes::copy_from_slice(kept.unwrap_or_default());
+        }
+        Poll::Ready(Ok(sent + self.unflushed.len()))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unflushed.is_empty() {
+            let sent = ready!(self.poll_send(cx, &self.unflushed))?;
+            self.unflushed.advance(sent);
+        }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(cx))?;
         let mut wakers = Vec::new();
         self.link
             .node

@@ -126,6 +126,11 @@ impl World {
         self.0.lock().net.latency_ms = (min, max.max(min));
     }
 
+    /// Sets the bytes per second of a node's link in each direction; `None` is the default of 1 Gbit/s.
+    pub fn set_link_rate(&self, name: &str, rate: Option<u64>) {
+        self.0.lock().node(name).interface.rate = rate;
+    }
+
     /// Simulates a power failure in which unsynced writes survive at random ([`Unsynced::Random`]).
     pub fn crash(&self, name: &str) {
         self.crash_with(name, Unsynced::Random);

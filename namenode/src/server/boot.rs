@@ -40,7 +40,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -332,7 +331,6 @@ async fn fetch_cluster_id(io: &Io, host: &str) -> Result<ClusterId, String> {
     write_message(&mut stream, &hello, &[])
         .await
         .map_err(|e| e.to_string())?;
-    stream.flush().await.map_err(|e| e.to_string())?;
     match read_message::<FromNameNode, _>(&mut stream).await {
         Ok(Some((FromNameNode::Welcome { cluster, .. }, _))) => Ok(cluster),
         Ok(Some((FromNameNode::Refused { failure }, _))) => Err(failure.message),

@@ -25,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 
 /// Timeout for a connection and its handshake.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -227,7 +226,6 @@ async fn exchange(
 ) -> Result<FromNameNode, String> {
     let exchange = async {
         write_message(stream, message, &[]).await?;
-        stream.flush().await?;
         read_known_message::<FromNameNode, _>(stream).await
     };
     match io

@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -369,7 +368,6 @@ pub async fn open(io: &Io, me: &LocalNode, nonce: u64, host: &str) -> Result<Str
         .map_err(|e| silent(&e))?;
     let handshake = async {
         write_message(&mut stream, &me.hello(nonce), &[]).await?;
-        stream.flush().await?;
         read_message::<FromNameNode, _>(&mut stream).await
     };
     match io.timeout(HELLO_DEADLINE, handshake).await {

@@ -11,7 +11,7 @@ use boomfs_wire::{Blob, FromNameNode, ToNameNode};
 use overlog::Row;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 
 /// Timeout for each message.
 const PART_DEADLINE: Duration = Duration::from_secs(30);
@@ -52,7 +52,6 @@ pub async fn fetch(
     write_message(&mut writer, &ToNameNode::FetchState { slot }, &[])
         .await
         .map_err(peer)?;
-    writer.flush().await.map_err(peer)?;
     let mut parts: Vec<(String, u32)> = Vec::new();
     let mut into: Option<Writer> = None;
     let fetched = async {

@@ -8,6 +8,7 @@ use crate::codec::errno;
 use crate::codec::output::{self, Sent};
 use crate::metrics::Metrics;
 use boomfs_io::{PeerAuth, WriteHalf};
+use boomfs_wire::frame::write_flushed;
 use boomfs_wire::{Answer, FromNameNode, Ino, encode_message, role};
 use overlog::Row;
 use std::sync::Arc;
@@ -67,8 +68,7 @@ async fn flush(
     let done = match buffer.is_empty() {
         true => true,
         false => {
-            // TLS keeps what a full socket has not taken until it is flushed.
-            let write = async { half.write_all(buffer).await.and(half.flush().await) };
+            let write = write_flushed(half, buffer);
             matches!(context.io.timeout(WRITE_DEADLINE, write).await, Ok(Ok(())))
         }
     };
