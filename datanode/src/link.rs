@@ -29,6 +29,8 @@ use tokio::task::JoinSet;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Heartbeats never fill the socket, so without this, TCP's backoff would outlast a long partition by minutes.
+const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Interval between full block reports, which correct any drift in the NameNode's view.
 const FULL_REPORT: Duration = Duration::from_secs(3600);
@@ -148,6 +150,7 @@ impl Link {
         let stream = io
             .connect(&self.namenode, role::NAMENODE, CONNECT_TIMEOUT)
             .await?;
+        stream.end_when_stuck(ACK_TIMEOUT)?;
         self.fence.connect(&self.context, stream.met())?;
         let _claim = match self.group {
             None => Some(
@@ -366,12 +369,11 @@ impl Link {
     }
 
     async fn send(&self, writer: &mut WriteHalf, message: &ToNameNode) -> Result<(), LinkEnd> {
-        let sent = self
-            .context
-            .io
-            .timeout(SEND_TIMEOUT, write_message(writer, message, &[]))
-            .await;
-        Ok(sent??)
+        let (io, meter) = (&self.context.io, writer.meter());
+        let sending = write_message(writer, message, &[]);
+        Ok(io
+            .idle_timeout(SEND_TIMEOUT, || meter.sent(), sending)
+            .await??)
     }
 
     /// Sends a full block report, split into messages.

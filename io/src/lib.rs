@@ -15,6 +15,7 @@ mod isolated;
 pub mod keyring;
 #[doc(hidden)]
 pub mod mac;
+mod meter;
 mod net;
 mod node;
 mod output;
@@ -38,6 +39,7 @@ pub use task::Boxed;
 pub use {
     file::{DirItem, File, LockGuard, Open, Space},
     mac as seal,
+    meter::Meter,
     net::PeerAuth as Met,
     net::{Listener, PeerAuth, ReadHalf, Stream, WriteHalf},
     node::Elapsed,

@@ -1,13 +1,14 @@
 //! The socket interface of the real and simulated backends.
 
+use crate::meter::Meter;
 use crate::trust::{Fingerprint, Principal, fingerprint};
 use crate::{real, sim};
+use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsStream;
 
@@ -168,20 +169,32 @@ impl Stream {
     /// Splits the stream for use by two tasks. The peer sees EOF when the write half is shut down or dropped.
     #[must_use]
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
-        match self.inner {
-            StreamInner::Real(s) => {
-                let (r, w) = s.into_split();
-                (ReadHalf(ReadInner::Real(r)), WriteHalf(WriteInner::Real(w)))
-            }
-            StreamInner::Tls(s) => {
-                let (r, w) = tokio::io::split(s);
-                (ReadHalf(ReadInner::Tls(r)), WriteHalf(WriteInner::Tls(w)))
-            }
-            StreamInner::Sim(s) => {
-                let (r, w) = s.into_split();
-                (ReadHalf(ReadInner::Sim(r)), WriteHalf(WriteInner::Sim(w)))
-            }
+        self.into_metered(Meter::default())
+    }
+
+    /// Like [`Stream::into_split`], and counts the traffic of the halves in this meter.
+    #[must_use]
+    pub fn into_metered(self, meter: Meter) -> (ReadHalf, WriteHalf) {
+        fn boxed(
+            (r, w): (impl Reads + 'static, impl Writes + 'static),
+        ) -> (Box<dyn Reads>, Box<dyn Writes>) {
+            (Box::new(r), Box::new(w))
         }
+        let (reader, writer) = match self.inner {
+            StreamInner::Real(s) => boxed(s.into_split()),
+            StreamInner::Tls(s) => boxed(tokio::io::split(s)),
+            StreamInner::Sim(s) => boxed(s.into_split()),
+        };
+        (
+            ReadHalf {
+                inner: reader,
+                meter: meter.clone(),
+            },
+            WriteHalf {
+                inner: writer,
+                meter,
+            },
+        )
     }
 
     /// Closes the connection if sent data stays unacknowledged for `limit` (`TCP_USER_TIMEOUT`). Otherwise exponential
@@ -224,24 +237,63 @@ impl Stream {
 
 /// The reading half of a [`Stream`].
 #[derive(Debug)]
-pub struct ReadHalf(ReadInner);
-
-#[derive(Debug)]
-enum ReadInner {
-    Real(OwnedReadHalf),
-    Tls(tokio::io::ReadHalf<Box<TlsStream<TcpStream>>>),
-    Sim(sim::SimRead),
+pub struct ReadHalf {
+    inner: Box<dyn Reads>,
+    meter: Meter,
 }
 
 /// The writing half of a [`Stream`].
 #[derive(Debug)]
-pub struct WriteHalf(WriteInner);
+pub struct WriteHalf {
+    inner: Box<dyn Writes>,
+    meter: Meter,
+}
 
-#[derive(Debug)]
-enum WriteInner {
-    Real(OwnedWriteHalf),
-    Tls(tokio::io::WriteHalf<Box<TlsStream<TcpStream>>>),
-    Sim(sim::SimWrite),
+pub(crate) trait Reads: AsyncRead + Debug + Send + Sync + Unpin {}
+impl<T: AsyncRead + Debug + Send + Sync + Unpin> Reads for T {}
+
+pub(crate) trait Writes: AsyncWrite + Debug + Send + Sync + Unpin {}
+impl<T: AsyncWrite + Debug + Send + Sync + Unpin> Writes for T {}
+
+impl ReadHalf {
+    /// The traffic of both halves.
+    #[must_use]
+    pub fn meter(&self) -> Meter {
+        self.meter.clone()
+    }
+}
+
+impl WriteHalf {
+    /// The traffic of both halves.
+    #[must_use]
+    pub fn meter(&self) -> Meter {
+        self.meter.clone()
+    }
+
+    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.meter.add_sent(bytes);
+        }
+        written
+    }
+}
+
+impl StreamInner {
+    fn reader(&mut self) -> Pin<&mut dyn Reads> {
+        Pin::<&mut dyn Reads>::new(match self {
+            StreamInner::Real(s) => s,
+            StreamInner::Tls(s) => s,
+            StreamInner::Sim(s) => s.read_half(),
+        })
+    }
+
+    fn writer(&mut self) -> Pin<&mut dyn Writes> {
+        Pin::<&mut dyn Writes>::new(match self {
+            StreamInner::Real(s) => s,
+            StreamInner::Tls(s) => s,
+            StreamInner::Sim(s) => s.write_half(),
+        })
+    }
 }
 
 /// Treats a missing TLS close_notify, as after a crash, as EOF. Messages are length-prefixed, so truncation is still
@@ -259,25 +311,20 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().inner {
-            StreamInner::Real(s) => Pin::new(s).poll_read(cx, buf),
-            StreamInner::Tls(s) => ended(Pin::new(s).poll_read(cx, buf)),
-            StreamInner::Sim(s) => Pin::new(s.read_half()).poll_read(cx, buf),
-        }
+        ended(self.get_mut().inner.reader().poll_read(cx, buf))
     }
 }
 
 impl AsyncRead for ReadHalf {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            ReadInner::Real(s) => Pin::new(s).poll_read(cx, buf),
-            ReadInner::Tls(s) => ended(Pin::new(s).poll_read(cx, buf)),
-            ReadInner::Sim(s) => Pin::new(s).poll_read(cx, buf),
-        }
+        let before = buf.filled().len();
+        let read = ended(Pin::new(&mut self.inner).poll_read(cx, buf));
+        self.meter.add_received(buf.filled().len() - before);
+        read
     }
 }
 
@@ -287,41 +334,26 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().inner {
-            StreamInner::Real(s) => Pin::new(s).poll_write(cx, buf),
-            StreamInner::Tls(s) => Pin::new(s).poll_write(cx, buf),
-            StreamInner::Sim(s) => Pin::new(s.write_half()).poll_write(cx, buf),
-        }
+        self.get_mut().inner.writer().poll_write(cx, buf)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().inner {
-            StreamInner::Real(s) => Pin::new(s).poll_flush(cx),
-            StreamInner::Tls(s) => Pin::new(s).poll_flush(cx),
-            StreamInner::Sim(s) => Pin::new(s.write_half()).poll_flush(cx),
-        }
+        self.get_mut().inner.writer().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().inner {
-            StreamInner::Real(s) => Pin::new(s).poll_shutdown(cx),
-            StreamInner::Tls(s) => Pin::new(s).poll_shutdown(cx),
-            StreamInner::Sim(s) => Pin::new(s.write_half()).poll_shutdown(cx),
-        }
+        self.get_mut().inner.writer().poll_shutdown(cx)
     }
 }
 
 impl AsyncWrite for WriteHalf {
     fn poll_write(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().0 {
-            WriteInner::Real(s) => Pin::new(s).poll_write(cx, buf),
-            WriteInner::Tls(s) => Pin::new(s).poll_write(cx, buf),
-            WriteInner::Sim(s) => Pin::new(s).poll_write(cx, buf),
-        }
+        let written = Pin::new(&mut self.inner).poll_write(cx, buf);
+        self.count(written)
     }
 
     fn poll_write_vectored(
@@ -329,30 +361,19 @@ impl AsyncWrite for WriteHalf {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let WriteInner::Real(s) = &mut self.0 {
-            return Pin::new(s).poll_write_vectored(cx, bufs);
-        }
-        let first = bufs.iter().find(|buf| !buf.is_empty());
-        self.poll_write(cx, first.map_or(&[], |buf| buf))
+        let written = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
+        self.count(written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        matches!(self.0, WriteInner::Real(_))
+        self.inner.is_write_vectored()
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            WriteInner::Real(s) => Pin::new(s).poll_flush(cx),
-            WriteInner::Tls(s) => Pin::new(s).poll_flush(cx),
-            WriteInner::Sim(s) => Pin::new(s).poll_flush(cx),
-        }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().0 {
-            WriteInner::Real(s) => Pin::new(s).poll_shutdown(cx),
-            WriteInner::Tls(s) => Pin::new(s).poll_shutdown(cx),
-            WriteInner::Sim(s) => Pin::new(s).poll_shutdown(cx),
-        }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

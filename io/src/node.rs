@@ -7,8 +7,10 @@ use crate::task::boxed;
 use crate::task_thread::TaskThread;
 use crate::trust::{self, Keys};
 use crate::{handshake, isolated, real, sim};
+use std::future::poll_fn;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,6 +137,35 @@ impl Io {
         }
     }
 
+    /// Runs a future, and drops it once `progress` has returned the same number for `limit`. The number is read
+    /// whenever the future waits, and when the time is up.
+    pub async fn idle_timeout<F: Future>(
+        &self,
+        limit: Duration,
+        progress: impl Fn() -> u64,
+        future: F,
+    ) -> Result<F::Output, Elapsed> {
+        let mut future = pin!(future);
+        let (mut seen, mut seen_ns, mut left) = (progress(), self.mono_ns(), limit);
+        loop {
+            let watched = poll_fn(|cx| {
+                let polled = future.as_mut().poll(cx);
+                if polled.is_pending() && progress() != seen {
+                    (seen, seen_ns) = (progress(), self.mono_ns());
+                }
+                polled
+            });
+            if let Ok(output) = self.timeout(left, watched).await {
+                return Ok(output);
+            }
+            left =
+                limit.saturating_sub(Duration::from_nanos(self.mono_ns().saturating_sub(seen_ns)));
+            if left.is_zero() {
+                return Err(Elapsed(limit));
+            }
+        }
+    }
+
     /// Runs a call that may block indefinitely on a thread that nothing else needs. `None` if it has not returned
     /// within `limit`. In a simulation it must not block.
     pub async fn isolated<T: Send + 'static>(
@@ -211,26 +242,35 @@ impl Io {
         }
     }
 
-    /// Connects to `host:port` with `TCP_NODELAY`. The peer must have the role `role`, such as "namenode".
+    /// Connects to `host:port` with `TCP_NODELAY`. The peer must have the role `role`, such as "namenode". The
+    /// connection and its handshake each have the time `deadline`.
     ///
     /// # Errors
     /// `ConnectionRefused`, `TimedOut`, `PermissionDenied` if authentication fails on either side, or another network
     /// error. The message includes the address.
     pub async fn connect(&self, addr: &str, role: &str, deadline: Duration) -> io::Result<Stream> {
         let connecting = async {
-            let stream = match &self.inner {
+            match &self.inner {
                 Inner::Real(_) => real::connect(addr).await.map(Stream::real),
                 Inner::Sim(node) => node.connect(addr).await.map(Stream::sim),
-            }?
-            .buffered_like_tls();
+            }
+        };
+        let connected = async {
+            let stream = self
+                .timeout(deadline, connecting)
+                .await??
+                .buffered_like_tls();
             match &self.keys {
-                Some(keys) => handshake::connect(stream, keys, role).await,
+                Some(keys) => {
+                    self.timeout(deadline, handshake::connect(stream, keys, role))
+                        .await?
+                }
                 None => Ok(stream),
             }
         };
-        let connected = self.timeout(deadline, connecting).await;
-        let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        connected.map_err(|e| shortage::describe(format!("cannot connect to {addr}"), e))
+        connected
+            .await
+            .map_err(|e| shortage::describe(format!("cannot connect to {addr}"), e))
     }
 
     /// Runs the server side of the handshake on an accepted stream. [`Stream::met`] then identifies the peer.

@@ -31,7 +31,7 @@ mod world;
 pub use disk::Unsynced;
 pub(crate) use files::{SimFile, SimLock};
 pub use inject::{Injection, Shortage};
-pub(crate) use socket::{SimListener, SimRead, SimStream, SimWrite};
+pub(crate) use socket::{SimListener, SimStream};
 pub use world::World;
 
 use clock::Clock;

@@ -119,6 +119,7 @@ async fn send(
 }
 
 async fn receive(reader: boomfs_io::ReadHalf, deliver: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+    let (clock, meter) = (boomfs_io::Io::real(), reader.meter());
     let (mut reader, mut buffer) = (BufReader::new(reader), Vec::new());
     loop {
         let read = async {
@@ -129,7 +130,8 @@ async fn receive(reader: boomfs_io::ReadHalf, deliver: mpsc::Sender<Vec<u8>>) ->
                 .await?;
             Ok::<_, io::Error>(read == length as usize)
         };
-        let is_whole = timeout(SILENCE, read)
+        let is_whole = clock
+            .idle_timeout(SILENCE, || meter.received(), read)
             .await
             .map_err(|_| io::Error::other("it does not respond"))?;
         if !is_whole.unwrap_or(false) {

@@ -8,7 +8,7 @@ use overlog::Value;
 use std::time::Duration;
 use tokio::io::BufReader;
 use tokio::sync::mpsc::Sender;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// An observer sends a message every second.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -142,9 +142,13 @@ impl Remote {
         {
             return Ok(Some(error.to_string()));
         }
+        let (io, meter) = (self.client.io().0, reader.meter());
         let mut reader = BufReader::new(reader);
         loop {
-            let message = match timeout(SILENCE, read_message(&mut reader)).await {
+            let message = match io
+                .idle_timeout(SILENCE, || meter.received(), read_message(&mut reader))
+                .await
+            {
                 Ok(Ok(Some((message, _)))) => message,
                 Ok(Ok(None) | Err(_)) => return Ok(Some("the connection was lost".to_owned())),
                 Err(_) => return Ok(Some("it does not respond".to_owned())),

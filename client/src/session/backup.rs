@@ -40,8 +40,13 @@ impl BackupStream {
     /// # Errors
     /// EPERM without an administrator's certificate; ECONNRESET if the leader changed or the connection was lost.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let meter = self.connection.writer.meter();
         let read = read_message::<FromNameNode, _>(&mut self.connection.reader);
-        let why = match self.io.timeout(self.deadline, read).await {
+        let why = match self
+            .io
+            .idle_timeout(self.deadline, || meter.received(), read)
+            .await
+        {
             Ok(Ok(Some((FromNameNode::Backup { bytes }, _)))) => {
                 return Ok(Some(bytes.0).filter(|bytes| !bytes.is_empty()));
             }

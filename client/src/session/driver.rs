@@ -18,6 +18,7 @@ use boomfs_io::{Io, ReadHalf};
 use boomfs_wire::frame::read_known_message;
 use boomfs_wire::{Failure, FromNameNode, Partition, errno};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -271,8 +272,19 @@ impl<H: Hooks> Session<H> {
         number: u64,
         heard: Arc<AtomicU64>,
     ) -> End {
+        let meter = reader.get_ref().meter();
         loop {
-            let message = match read_known_message::<FromNameNode, _>(&mut reader).await {
+            let mut reading = pin!(read_known_message::<FromNameNode, _>(&mut reader));
+            // On a slow link, the parts of a large message show that the leader is alive.
+            let reading = poll_fn(|cx| {
+                let before = meter.received();
+                let polled = reading.as_mut().poll(cx);
+                if polled.is_pending() && meter.received() != before {
+                    heard.store(self.io.mono_ns(), Ordering::Relaxed);
+                }
+                polled
+            });
+            let message = match reading.await {
                 Ok(Some((message, _))) => message,
                 Ok(None) => return End::Broken("connection closed by peer".to_owned()),
                 Err(e) => return End::Broken(e.to_string()),

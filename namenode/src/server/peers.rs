@@ -389,6 +389,7 @@ async fn send_queued(io: &Io, queue: &Queue, stream: Stream) -> String {
         return e.to_string();
     }
     let (mut reader, writer) = stream.into_split();
+    let meter = writer.meter();
     *lock(&queue.output) = Some(OutputBuffer::new(writer));
     let ended = async {
         // The peer sends nothing after the handshake, so any input ends the link.
@@ -412,7 +413,7 @@ async fn send_queued(io: &Io, queue: &Queue, stream: Stream) -> String {
                 Some(output) => output.poll_write(cx),
                 None => Poll::Ready(Ok(())),
             });
-            match io.timeout(SEND_DEADLINE, write).await {
+            match io.idle_timeout(SEND_DEADLINE, || meter.sent(), write).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => return e.to_string(),
                 Err(e) => return format!("the peer is not reading: {e}"),

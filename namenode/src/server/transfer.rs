@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
 
-/// Timeout for each message.
+/// How long the peer may send nothing.
 const PART_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Maximum number of tables in a checkpoint.
@@ -48,6 +48,7 @@ pub async fn fetch(
 ) -> Result<u64, TransferError> {
     let stream = peers::open(io, me, nonce, host).await.map_err(peer)?;
     let (reader, mut writer) = stream.into_split();
+    let meter = reader.meter();
     let mut reader = BufReader::with_capacity(256 << 10, reader);
     write_message(&mut writer, &ToNameNode::FetchState { slot }, &[])
         .await
@@ -57,26 +58,29 @@ pub async fn fetch(
     let fetched = async {
         loop {
             let read = read_message::<FromNameNode, _>(&mut reader);
-            let (at, table, columns, count, rows, end) =
-                match io.timeout(PART_DEADLINE, read).await.map_err(peer)? {
-                    Ok(Some((
-                        FromNameNode::State {
-                            slot,
-                            table,
-                            columns,
-                            count,
-                            rows,
-                            end,
-                        },
-                        _,
-                    ))) => (slot, table, columns, count, rows, end),
-                    Ok(Some((FromNameNode::Refused { failure }, _))) => {
-                        return Err(peer(failure.message));
-                    }
-                    Ok(Some(_)) => return Err(peer("unexpected message from the peer")),
-                    Ok(None) => return Err(peer("the peer closed the connection")),
-                    Err(e) => return Err(peer(e)),
-                };
+            let (at, table, columns, count, rows, end) = match io
+                .idle_timeout(PART_DEADLINE, || meter.received(), read)
+                .await
+                .map_err(peer)?
+            {
+                Ok(Some((
+                    FromNameNode::State {
+                        slot,
+                        table,
+                        columns,
+                        count,
+                        rows,
+                        end,
+                    },
+                    _,
+                ))) => (slot, table, columns, count, rows, end),
+                Ok(Some((FromNameNode::Refused { failure }, _))) => {
+                    return Err(peer(failure.message));
+                }
+                Ok(Some(_)) => return Err(peer("unexpected message from the peer")),
+                Ok(None) => return Err(peer("the peer closed the connection")),
+                Err(e) => return Err(peer(e)),
+            };
             let started = into.is_some();
             if let Some((rows, digest)) = end {
                 let Some(writer) = into.take() else {

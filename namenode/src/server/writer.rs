@@ -16,7 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// How long one write may take.
+const MIN_PROGRESS: u64 = 64 << 10;
+/// How long the peer may take to accept [`MIN_PROGRESS`] bytes.
 const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Target size of a coalesced write, in bytes.
@@ -68,8 +69,14 @@ async fn flush(
     let done = match buffer.is_empty() {
         true => true,
         false => {
-            let write = write_flushed(half, buffer);
-            matches!(context.io.timeout(WRITE_DEADLINE, write).await, Ok(Ok(())))
+            let meter = half.meter();
+            // A peer must not hold its replies in memory by reading single bytes.
+            let progress = || meter.sent() / MIN_PROGRESS;
+            let write =
+                context
+                    .io
+                    .idle_timeout(WRITE_DEADLINE, progress, write_flushed(half, buffer));
+            matches!(write.await, Ok(Ok(())))
         }
     };
     buffer.clear();
