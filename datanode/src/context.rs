@@ -1,6 +1,7 @@
 //! State shared by a DataNode's tasks.
 
 use crate::block_tokens::Authorizer;
+use crate::body::Body;
 use crate::downstream::{Downstream, IdlePool};
 use crate::errno::{EAGAIN, EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::Metrics;
@@ -114,7 +115,7 @@ impl Context {
         &self,
         peer: &NodeAddr,
         message: &ToDataNode,
-        body: &[u8],
+        body: &Body,
         left: Duration,
     ) -> Res<FromDataNode> {
         let io = &self.io;

@@ -2,10 +2,12 @@
 
 mod idle;
 
+use crate::body::Body;
 use crate::errno::{EHOSTUNREACH, ETIMEDOUT, Res, fail};
 use boomfs_io::{Io, ReadHalf, WriteHalf};
-use boomfs_wire::frame::{read_message, write_message};
-use boomfs_wire::{FromDataNode, NodeAddr, ToDataNode, role};
+use boomfs_wire::frame::{FrameError, encode_message, read_message, write_flushed, write_message};
+use boomfs_wire::{Failure, FromDataNode, NodeAddr, ToDataNode, role};
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::BufReader;
@@ -16,9 +18,22 @@ const CONNECT: Duration = Duration::from_secs(2);
 
 /// A connection to the next DataNode in a pipeline.
 pub(crate) struct Downstream {
+    pub sender: Sender,
+    pub receiver: Receiver,
+}
+
+pub(crate) struct Sender {
     node: NodeAddr,
-    reader: BufReader<ReadHalf>,
     writer: WriteHalf,
+}
+
+pub(crate) struct Receiver {
+    pub node: NodeAddr,
+    reader: BufReader<ReadHalf>,
+}
+
+fn broken(NodeAddr { node, addr }: &NodeAddr, why: impl Display) -> Failure {
+    fail(EHOSTUNREACH, format!("DataNode {node} at {addr}: {why}"))
 }
 
 impl Downstream {
@@ -42,15 +57,22 @@ impl Downstream {
             )
         })?;
         let (reader, writer) = stream.into_split();
-        Ok(Downstream {
+        let mut sender = Sender {
+            node: node.clone(),
+            writer,
+        };
+        sender
+            .send(&ToDataNode::REPORT_PROGRESS, &Body::empty())
+            .await?;
+        let receiver = Receiver {
             node: node.clone(),
             reader: BufReader::new(reader),
-            writer,
-        })
+        };
+        Ok(Downstream { sender, receiver })
     }
 
     pub fn node(&self) -> &NodeAddr {
-        &self.node
+        &self.sender.node
     }
 
     /// Sends a request and waits for the reply. After a timeout or transport error, discard the connection.
@@ -58,29 +80,61 @@ impl Downstream {
         &mut self,
         io: &Io,
         message: &ToDataNode,
-        body: &[u8],
-        deadline: Duration,
+        body: &Body,
+        limit: Duration,
     ) -> Res<FromDataNode> {
-        let exchange = async {
-            write_message(&mut self.writer, message, body).await?;
-            read_message::<FromDataNode, _>(&mut self.reader).await
+        let (sent, received) = (
+            self.sender.send(message, body),
+            self.receiver.receive(io, body, limit),
+        );
+        match tokio::try_join!(biased; sent, received)? {
+            ((), FromDataNode::Failed(failure)) => Err(failure),
+            ((), answer) => Ok(answer),
+        }
+    }
+}
+
+impl Sender {
+    /// Sends a request as fast as its body arrives. The timeout is that of [`Receiver::receive`].
+    pub async fn send(&mut self, message: &ToDataNode, body: &Body) -> Res<()> {
+        let writer = &mut self.writer;
+        let sent = async {
+            if let Some(whole) = body.complete() {
+                return write_message(writer, message, &whole).await;
+            }
+            write_flushed(writer, &encode_message(message, body.len())?).await?;
+            let mut offset = 0;
+            while offset < body.len() {
+                let part = body.part(offset).await.map_err(std::io::Error::other)?;
+                write_flushed(writer, &part).await?;
+                offset += part.len();
+            }
+            Ok::<(), FrameError>(())
         };
-        let NodeAddr { node, addr } = &self.node;
-        match io.timeout(deadline, exchange).await {
-            Err(e) => Err(fail(
-                ETIMEDOUT,
-                format!("DataNode {node} at {addr} did not reply: {e}"),
-            )),
-            Ok(Err(e)) => Err(fail(
-                EHOSTUNREACH,
-                format!("DataNode {node} at {addr}: {e}"),
-            )),
-            Ok(Ok(None)) => Err(fail(
-                EHOSTUNREACH,
-                format!("DataNode {node} at {addr} closed the connection"),
-            )),
-            Ok(Ok(Some((FromDataNode::Failed(failure), _)))) => Err(failure),
-            Ok(Ok(Some((answer, _)))) => Ok(answer),
+        sent.await.map_err(|e| broken(&self.node, e))
+    }
+}
+
+impl Receiver {
+    /// Waits for the answer to the request with this body, until the connection has been idle for `limit`. The time in
+    /// which the body arrives here does not count.
+    pub async fn receive(&mut self, io: &Io, body: &Body, limit: Duration) -> Res<FromDataNode> {
+        body.whole().await.map_err(|e| broken(&self.node, e))?;
+        let meter = self.reader.get_ref().meter();
+        loop {
+            let read = io.idle_timeout(limit, || meter.total(), read_message(&mut self.reader));
+            let read = read.await.map_err(|e| {
+                let NodeAddr { node, addr } = &self.node;
+                fail(
+                    ETIMEDOUT,
+                    format!("DataNode {node} at {addr} did not reply: {e}"),
+                )
+            })?;
+            match read.map_err(|e| broken(&self.node, e))? {
+                Some((FromDataNode::Progress, _)) => body.note_progress(io.mono_ns()),
+                Some((answer, _)) => return Ok(answer),
+                None => return Err(broken(&self.node, "it closed the connection")),
+            }
         }
     }
 }

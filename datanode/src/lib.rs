@@ -19,6 +19,7 @@
 //! never serves data that fails its checksum.
 
 mod block_tokens;
+mod body;
 mod context;
 mod downstream;
 mod errno;

@@ -3,28 +3,28 @@
 mod intake;
 mod new_blocks;
 mod pipeline;
+mod upstream;
 
 use crate::block_tokens::RequestContext;
+use crate::body::Body;
 use crate::context::Context;
 use crate::errno::{EACCES, EINVAL, EMFILE, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::store::{Chunks, detached};
-use boomfs_io::{
-    ConnectionSlot, Listener, PeerAuth, ReadHalf, Shares, Stream, UnauthenticatedSlots, WriteHalf,
-    watch,
-};
-use boomfs_wire::frame::{FrameError, encode_message, write_message};
+use boomfs_io::{ConnectionSlot, Listener, PeerAuth, Shares, Stream, UnauthenticatedSlots, watch};
+use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{
     BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
-    ToDataNode,
+    ToDataNode, role,
 };
 use bytes::Bytes;
-use intake::{Budgets, TRANSFER_TIMEOUT};
-use pipeline::Pipeline;
+use intake::{Budgets, Intake, Request};
+use pipeline::{PIPELINE_IDLE, Pipeline};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
+use upstream::{Replies, Requests};
 
 /// Maximum authenticated connections. Unauthenticated ones have a separate limit of the same size.
 const MAX_CONNECTIONS: usize = 1024;
@@ -34,7 +34,6 @@ const MAX_PER_CERTIFICATE: usize = MAX_CONNECTIONS / 2;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle timeout without an open pipeline.
 const IDLE: Duration = Duration::from_secs(60);
-const PIPELINE_IDLE: Duration = Duration::from_secs(600);
 /// Timeout for a disk read.
 const READ: Duration = Duration::from_secs(10);
 
@@ -91,11 +90,42 @@ pub(crate) async fn serve(
                 let _ = stranger.during(reject(&context, stream, failure)).await;
                 return;
             }
-            let mut connection = Connection::new(context, stream, &budgets);
+            let certificate = principal.filter(|peer| peer.part != role::DATANODE);
+            let (requests, arrived) = mpsc::channel(1);
+            let intake = Intake {
+                io: context.io.clone(),
+                // A DataNode forwards at the pace of each of its clients, so its connections share no budget.
+                budget: budgets.of(certificate.map(|peer| peer.number)),
+                read_ahead: budgets.read_ahead,
+                requests,
+            };
+            let met = stream.met().clone();
+            let (reader, writer) = stream.into_split();
+            let mut requests = Requests {
+                context: context.clone(),
+                met: met.clone(),
+                arrived,
+            };
+            let mut replies = Replies {
+                context: context.clone(),
+                writer,
+                reports_progress: false,
+            };
+            let mut connection = Connection {
+                context,
+                met,
+                pipeline: None,
+            };
+            let reading = async {
+                intake.run(BufReader::with_capacity(64 << 10, reader)).await;
+                // The requests that have arrived are still served.
+                std::future::pending().await
+            };
             let ended = tokio::select! {
                 biased;
                 _ = stop.wait_for(|s| *s) => Ok(()),
-                ended = connection.run(stranger, slots) => ended,
+                ended = reading => ended,
+                ended = connection.run(&mut requests, &mut replies, stranger, slots) => ended,
             };
             if let Err(e) = ended {
                 tracing::debug!("connection from {peer} failed: {e}");
@@ -135,39 +165,25 @@ async fn reject(context: &Context, stream: Stream, failure: Failure) {
 struct Connection {
     context: Arc<Context>,
     met: PeerAuth,
-    reader: BufReader<ReadHalf>,
-    writer: WriteHalf,
-    /// The memory budget for receiving large messages.
-    budget: Arc<Semaphore>,
     pipeline: Option<Pipeline>,
 }
 
 impl Connection {
-    fn new(context: Arc<Context>, stream: Stream, budgets: &Budgets) -> Connection {
-        let met = stream.met().clone();
-        let budget = budgets.of(met.badge().map(|peer| peer.number));
-        let (reader, writer) = stream.into_split();
-        Connection {
-            context,
-            met,
-            reader: BufReader::with_capacity(64 << 10, reader),
-            writer,
-            budget,
-            pipeline: None,
-        }
-    }
-
     /// Serves the connection. A peer without a certificate counts as unauthenticated until it presents a valid block
     /// access token.
     async fn run(
         &mut self,
+        requests: &mut Requests,
+        replies: &mut Replies,
         mut stranger: ConnectionSlot,
         slots: Arc<Semaphore>,
     ) -> Result<(), FrameError> {
         let mut first = None;
         let certificate = self.met.badge().map(|peer| peer.number);
         if certificate.is_none() {
-            first = stranger.during(self.introduction()).await??;
+            first = stranger
+                .during(self.introduction(requests, replies))
+                .await??;
             if first.is_none() {
                 return Ok(());
             }
@@ -180,68 +196,87 @@ impl Connection {
             let refusal = async {
                 // Closing with the request unread would discard the answer.
                 if first.is_none() {
-                    self.next().await?;
+                    first = self.next(requests, replies).await?;
+                }
+                if let Some(request) = &first {
+                    let _ = request.body.whole().await;
                 }
                 let answer = FromDataNode::Failed(too_many("all peers", MAX_CONNECTIONS));
-                write_message(&mut self.writer, &answer, &[]).await
+                replies.send(&answer, &[]).await
             };
             return stranger.during(refusal).await?;
         };
         drop(stranger);
-        if let Some((message, body)) = first {
-            self.answer(message, body).await?;
-        }
-        while let Some((message, body)) = self.next().await? {
-            self.answer(message, body).await?;
+        let mut next = match first {
+            None => self.next(requests, replies).await?,
+            first => first,
+        };
+        while let Some(request) = next {
+            next = match (&mut self.pipeline, &request.message) {
+                (Some(pipeline), ToDataNode::Packet { .. }) => {
+                    pipeline.stream(request, requests, replies).await?
+                }
+                _ => {
+                    self.answer(request, replies).await?;
+                    self.next(requests, replies).await?
+                }
+            };
         }
         Ok(())
     }
 
     /// Serves requests until one authenticates the peer, and returns that request; `None` on disconnect.
-    async fn introduction(&mut self) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
-        while let Some((message, body)) = self.next().await? {
+    async fn introduction(
+        &mut self,
+        requests: &mut Requests,
+        replies: &mut Replies,
+    ) -> Result<Option<Request>, FrameError> {
+        while let Some(request) = self.next(requests, replies).await? {
             let visit = self.visit().await;
-            if self.context.authorizer.knows(&visit, &message) {
-                return Ok(Some((message, body)));
+            if self.context.authorizer.knows(&visit, &request.message) {
+                return Ok(Some(request));
             }
-            self.answer(message, body).await?;
+            self.answer(request, replies).await?;
         }
         Ok(None)
     }
 
     /// The next request; `None` on disconnect, idle timeout or revocation.
-    async fn next(&mut self) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
-        let idle = if self.pipeline.is_some() {
-            PIPELINE_IDLE
-        } else {
-            IDLE
+    async fn next(
+        &self,
+        requests: &mut Requests,
+        replies: &mut Replies,
+    ) -> Result<Option<Request>, FrameError> {
+        let (idle, holder) = match &self.pipeline {
+            Some(pipeline) => (PIPELINE_IDLE, pipeline.holder),
+            None => (IDLE, None),
         };
-        // The timeout covers the whole message, so a peer cannot hold a connection by trickling bytes.
-        let read = intake::read(&self.context.io, &mut self.reader, &self.budget);
-        let holder = self.pipeline.as_ref().and_then(|pipeline| pipeline.holder);
-        let read = tokio::select! {
-            biased;
-            () = self.context.authorizer.until_revoked(&self.met, holder) => return Ok(None),
-            read = self.context.io.timeout(idle, read) => read.unwrap_or(Ok(None)),
-        };
-        if let Err(e) = &read
-            && !matches!(e, FrameError::Io(_) | FrameError::Truncated { .. })
-        {
-            count(&self.context.metrics.malformed_frames);
+        loop {
+            match requests.next(idle, holder).await? {
+                Some(request) if request.message == ToDataNode::REPORT_PROGRESS => {
+                    replies.reports_progress = true
+                }
+                other => return Ok(other),
+            }
         }
-        read
     }
 
-    async fn answer(&mut self, message: ToDataNode, body: Bytes) -> Result<(), FrameError> {
-        let Some((answer, body)) = self.handle(message, body).await else {
-            return Ok(());
-        };
-        let sending = write_message(&mut self.writer, &answer, &body);
-        let sent = self.context.io.timeout(TRANSFER_TIMEOUT, sending).await;
-        sent.map_err(std::io::Error::from)?
+    async fn answer(&mut self, request: Request, replies: &mut Replies) -> Result<(), FrameError> {
+        let Request {
+            message,
+            body,
+            slot: _slot,
+        } = request;
+        match replies
+            .during(&body, Box::pin(self.handle(message, &body)))
+            .await?
+        {
+            Some((answer, body)) => replies.send(&answer, &body).await,
+            None => Ok(()),
+        }
     }
 
-    async fn handle(&mut self, message: ToDataNode, body: Bytes) -> Option<(FromDataNode, Bytes)> {
+    async fn handle(&mut self, message: ToDataNode, body: &Body) -> Option<(FromDataNode, Bytes)> {
         if let Err(failure) = self.may(&message).await {
             let is_answered = !matches!(message, ToDataNode::Suspect { .. });
             return is_answered.then(|| plain(FromDataNode::Failed(failure)));
@@ -294,10 +329,7 @@ impl Connection {
             ToDataNode::Recover { cluster, replicas } => {
                 self.recover(cluster, replicas).await.map(plain)
             }
-            ToDataNode::Packet { parts, sync } => match &mut self.pipeline {
-                Some(pipeline) => pipeline.packet(parts, sync, body).await.map(plain),
-                None => Err(no_pipeline()),
-            },
+            ToDataNode::Packet { .. } => Err(no_pipeline()),
             copy @ ToDataNode::Copy { .. } => match &mut self.pipeline {
                 Some(pipeline) => pipeline.copy(copy).await.map(plain),
                 None => Err(no_pipeline()),
@@ -308,7 +340,7 @@ impl Connection {
             },
             open @ ToDataNode::OpenPipeline { .. } => self.open(open).await.map(plain),
             store @ (ToDataNode::Store { .. } | ToDataNode::StoreCopies { .. }) => {
-                new_blocks::store(&self.context, store, body)
+                new_blocks::store(&self.context, store, body.clone())
                     .await
                     .map(plain)
             }

@@ -209,6 +209,12 @@ impl Prefix {
         self.header_len + self.body_len
     }
 
+    /// Bytes of the body.
+    #[must_use]
+    pub fn body_len(&self) -> usize {
+        self.body_len
+    }
+
     /// Parses the prefix. The version is checked before the lengths, because another version may have other limits.
     fn parse(bytes: &[u8; PREFIX], max_version: u16) -> Result<Prefix, FrameError> {
         let [
@@ -421,6 +427,21 @@ where
     prefix.expect_kind(M::KIND)?;
     let frame = read_rest(reader, prefix).await?;
     Ok((frame.decode()?, frame.body))
+}
+
+/// Like [`read_message_after`], but leaves the [`Prefix::body_len`] bytes of the body to the caller.
+///
+/// # Errors
+/// As [`read_message`].
+pub async fn read_header_after<M, R>(reader: &mut R, prefix: &Prefix) -> Result<M, FrameError>
+where
+    M: DeserializeOwned + Message,
+    R: AsyncRead + Unpin,
+{
+    prefix.expect_kind(M::KIND)?;
+    let header = read_part(reader, "header", prefix.header_len).await?;
+    prefix.check(&header)?;
+    decode_header(prefix.kind, &header)
 }
 
 /// Like [`read_message`], but accepts a frame of any kind.

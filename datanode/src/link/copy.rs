@@ -1,6 +1,7 @@
 //! Re-replication: copying a replica to another DataNode on a NameNode's command. Small replicas travel in batches,
 //! and any other through a pipeline of its own.
 
+use crate::body::Body;
 use crate::context::Context;
 use crate::downstream::Downstream;
 use crate::errno::{EAGAIN, EBUSY, EIO, ETIMEDOUT, Res, fail};
@@ -11,6 +12,7 @@ use boomfs_wire::{
     BlockId, BlockToken, FromDataNode, Generation, MAX_READ, MAX_STORED, NewBlock, NodeAddr,
     NodeId, PacketRange, ToDataNode,
 };
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -181,6 +183,7 @@ impl Copier {
             blocks,
         };
         context.copy_pacer.admit(&context.io, body.len()).await;
+        let body = Body::from(Bytes::from(body));
         let refused: BTreeSet<BlockId> =
             match context.ask_peer(&target, &message, &body, PACKET).await {
                 Ok(FromDataNode::Stored { failed }) => {
@@ -223,7 +226,7 @@ impl Copier {
             copy: true,
             grant: job.grant.clone(),
         };
-        downstream.ask(io, &open, &[], OPEN).await?;
+        downstream.ask(io, &open, &Body::empty(), OPEN).await?;
         let mut offset = 0;
         while offset < length {
             let chunks = replica
@@ -246,13 +249,14 @@ impl Copier {
                 sync: false,
             };
             self.context.copy_pacer.admit(io, chunks.data.len()).await;
-            written(downstream.ask(io, &packet, &chunks.data, PACKET).await?)?;
+            let body = Body::from(Bytes::from(chunks.data));
+            written(downstream.ask(io, &packet, &body, PACKET).await?)?;
         }
         // Disconnecting without ClosePipeline makes the target discard the copy.
         check_unchanged(&replica, found)?;
         written(
             downstream
-                .ask(io, &ToDataNode::ClosePipeline, &[], CLOSE)
+                .ask(io, &ToDataNode::ClosePipeline, &Body::empty(), CLOSE)
                 .await?,
         )
     }

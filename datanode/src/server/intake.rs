@@ -1,15 +1,17 @@
 //! Receives messages under per-certificate memory budgets, so that a slow or busy sender delays only itself.
 
+use crate::body::Body;
 use crate::mutex::lock;
 use boomfs_io::Io;
 use boomfs_wire::ToDataNode;
-use boomfs_wire::frame::{FrameError, read_message_after, read_prefix};
-use bytes::Bytes;
+use boomfs_wire::frame::{FrameError, read_header_after, read_prefix};
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::io::AsyncRead;
-use tokio::sync::Semaphore;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Maximum message size in bytes: 1 MiB of data plus its metadata.
 const MAX_MESSAGE: usize = 2 << 20;
@@ -17,7 +19,13 @@ const MAX_MESSAGE: usize = 2 << 20;
 const LARGE: usize = 64 << 10;
 /// The budget per certificate, in bytes.
 const BUDGET: usize = 128 << 20;
-/// Timeout for receiving a large message or sending a reply.
+/// Requests that all connections together may have in memory, besides one each.
+const READ_AHEAD: usize = 128;
+/// A body is not forwarded in smaller parts.
+const MIN_PART: usize = 1 << 10;
+pub(super) const MIN_PROGRESS: u64 = 32 << 10;
+/// The time in which a peer must send or accept [`MIN_PROGRESS`] bytes of a message. It thus cannot hold memory by
+/// trickling single bytes.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Memory budgets for large messages.
@@ -25,12 +33,14 @@ pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Budgets {
     /// Budgets by certificate ID.
     known: Arc<Mutex<BTreeMap<u64, Weak<Semaphore>>>>,
+    pub read_ahead: Arc<Semaphore>,
 }
 
 impl Budgets {
     pub fn new() -> Budgets {
         Budgets {
             known: Arc::default(),
+            read_ahead: Arc::new(Semaphore::new(READ_AHEAD)),
         }
     }
 
@@ -50,34 +60,101 @@ impl Budgets {
     }
 }
 
-/// The next message; `None` at the end of the stream, or when a large one takes too long.
-pub(super) async fn read<R: AsyncRead + Unpin>(
-    io: &Io,
-    reader: &mut R,
-    budget: &Semaphore,
-) -> Result<Option<(ToDataNode, Bytes)>, FrameError> {
-    let Some(prefix) = read_prefix(reader).await? else {
-        return Ok(None);
-    };
-    let len = prefix.rest();
-    if len > MAX_MESSAGE {
-        return Err(FrameError::TooLong {
-            part: "message",
-            len: len as u64,
-            max: MAX_MESSAGE,
-        });
+/// A request whose header has arrived.
+pub(super) struct Request {
+    pub message: ToDataNode,
+    pub body: Body,
+    /// Held until the request is answered.
+    pub slot: Option<OwnedSemaphorePermit>,
+}
+
+/// Reads the requests of one connection ahead of their processing.
+pub(super) struct Intake {
+    pub io: Io,
+    pub budget: Arc<Semaphore>,
+    pub read_ahead: Arc<Semaphore>,
+    pub requests: mpsc::Sender<Result<Request, FrameError>>,
+}
+
+impl Intake {
+    /// Runs until the stream ends or fails, or a message takes too long.
+    pub async fn run(self, mut reader: impl AsyncRead + Unpin) {
+        if let Err(e) = self.read_all(&mut reader).await {
+            let _ = self.requests.send(Err(e)).await;
+        }
     }
-    let message = read_message_after::<ToDataNode, _>(reader, &prefix);
-    if len <= LARGE {
-        return message.await.map(Some);
+
+    async fn read_all(&self, reader: &mut (impl AsyncRead + Unpin)) -> Result<(), FrameError> {
+        let own = Arc::new(Semaphore::new(1));
+        while let Some(prefix) = read_prefix(reader).await? {
+            let len = prefix.rest();
+            if len > MAX_MESSAGE {
+                return Err(FrameError::TooLong {
+                    part: "message",
+                    len: len as u64,
+                    max: MAX_MESSAGE,
+                });
+            }
+            let Ok(place) = self.requests.reserve().await else {
+                break;
+            };
+            let slot = tokio::select! {
+                biased;
+                slot = own.clone().acquire_owned() => slot.ok(),
+                slot = self.read_ahead.clone().acquire_owned() => slot.ok(),
+            };
+            // The budget is held only while receiving, which waits for nothing but the sender.
+            let cost = if len > LARGE { len as u32 } else { 0 };
+            let _permit = self.budget.acquire_many(cost).await;
+            let header = self
+                .io
+                .timeout(TRANSFER_TIMEOUT, read_header_after(reader, &prefix));
+            let message = header.await.map_err(std::io::Error::from)??;
+            let body = Body::arriving(prefix.body_len());
+            place.send(Ok(Request {
+                message,
+                body: body.clone(),
+                slot,
+            }));
+            let whole = self.read_body(reader, &body).await;
+            body.finish(whole.as_ref().ok().cloned());
+            whole?;
+        }
+        Ok(())
     }
-    // Hold the budget only while receiving. Handling a message may wait for another DataNode's budget, which could
-    // deadlock. Receiving cannot, because the sender already has the whole message.
-    let _permit = budget
-        .acquire_many(u32::try_from(len).unwrap_or(u32::MAX))
-        .await;
-    let read = io.timeout(TRANSFER_TIMEOUT, message).await;
-    read.map_or(Ok(None), |read| read.map(Some))
+
+    async fn read_body(
+        &self,
+        reader: &mut (impl AsyncRead + Unpin),
+        body: &Body,
+    ) -> std::io::Result<Bytes> {
+        let mut bytes = BytesMut::with_capacity(body.len()).limit(body.len());
+        let mut published = 0;
+        while bytes.has_remaining_mut() {
+            let goal = body
+                .len()
+                .min(bytes.get_ref().len() + MIN_PROGRESS as usize);
+            let step = async {
+                while bytes.get_ref().len() < goal {
+                    let mut read = reader.read_buf(&mut bytes).now_or_never().transpose()?;
+                    if read.is_none() {
+                        // Publishing copies, so it is done only when the socket is empty.
+                        if bytes.get_ref().len() >= published + MIN_PART {
+                            published = bytes.get_ref().len();
+                            body.extend_to(bytes.get_ref(), self.io.mono_ns());
+                        }
+                        read = Some(reader.read_buf(&mut bytes).await?);
+                    }
+                    if read == Some(0) {
+                        return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof));
+                    }
+                }
+                Ok(())
+            };
+            self.io.timeout(TRANSFER_TIMEOUT, step).await??;
+        }
+        Ok(bytes.into_inner().freeze())
+    }
 }
 
 #[cfg(test)]
@@ -87,6 +164,23 @@ mod tests {
     use boomfs_wire::frame::encode_message;
     use std::time::Duration;
     use tokio::io::AsyncWriteExt;
+
+    /// The body of the only request of a stream; `None` if it is incomplete.
+    async fn read(
+        io: &Io,
+        reader: &mut (impl AsyncRead + Unpin),
+        budget: &Arc<Semaphore>,
+    ) -> Result<Option<Bytes>, FrameError> {
+        let (requests, mut arrived) = mpsc::channel(2);
+        let intake = Intake {
+            io: io.clone(),
+            budget: budget.clone(),
+            read_ahead: Budgets::new().read_ahead,
+            requests,
+        };
+        intake.run(reader).await;
+        Ok(arrived.recv().await.unwrap()?.body.complete())
+    }
 
     fn frame(body: usize) -> Vec<u8> {
         let mut frame = encode_message(&ToDataNode::ClosePipeline, body).unwrap();
@@ -99,7 +193,7 @@ mod tests {
     fn slow_sender_loses_its_memory_budget() {
         let world = World::new(1);
         world.run(async {
-            let (io, budget) = (world.node("dn"), Semaphore::new(LARGE * 3 / 2));
+            let (io, budget) = (world.node("dn"), Arc::new(Semaphore::new(LARGE * 3 / 2)));
             let (small, large) = (frame(5), frame(LARGE));
             let (mut sends, mut arrives) = tokio::io::duplex(LARGE);
             sends.write_all(&large[..LARGE]).await.unwrap();

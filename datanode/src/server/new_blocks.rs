@@ -1,6 +1,7 @@
 //! Store requests: complete new blocks, written locally and forwarded downstream concurrently, and batches of copies.
 
 use super::pipeline::{PACKET, check_packet, unexpected, within};
+use crate::body::Body;
 use crate::context::Context;
 use crate::errno::{EINVAL, Res, fail};
 use crate::metrics::add;
@@ -8,7 +9,6 @@ use crate::store::{BlockWithData, detached};
 use boomfs_wire::{
     BlockId, ClusterId, Failure, FromDataNode, MAX_STORED, NewBlock, NodeAddr, NodeId, ToDataNode,
 };
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ struct Request {
     cluster: ClusterId,
     blocks: Vec<NewBlock>,
     sync: bool,
-    body: Bytes,
+    body: Body,
 }
 
 impl Request {
     /// Splits the payload into blocks and verifies their checksums.
-    fn filled(&self, context: &Context) -> Res<Vec<BlockWithData>> {
+    async fn filled(&self, context: &Context) -> Res<Vec<BlockWithData>> {
         if self.blocks.len() > MAX_STORED {
             let why = format!(
                 "a Store request with {} blocks exceeds the limit of {MAX_STORED}",
@@ -33,7 +33,7 @@ impl Request {
             );
             return Err(fail(EINVAL, why));
         }
-        let mut rest = self.body.clone();
+        let mut rest = self.body.whole().await?;
         let mut filled = Vec::with_capacity(self.blocks.len());
         for new in &self.blocks {
             let length = usize::try_from(new.length).unwrap_or(usize::MAX);
@@ -70,7 +70,7 @@ impl Request {
 pub(crate) async fn store(
     context: &Arc<Context>,
     store: ToDataNode,
-    body: Bytes,
+    body: Body,
 ) -> Res<FromDataNode> {
     let is_copy = matches!(store, ToDataNode::StoreCopies { .. });
     let (cluster, node, rest, blocks, sync) = match store {
@@ -95,12 +95,14 @@ pub(crate) async fn store(
         sync,
         body,
     };
-    let filled = request.filled(context)?;
     let deadline = within(PACKET, Duration::from_secs(2), rest.len());
-    let here = detached(make(context.clone(), filled, sync, is_copy));
-    let here = context.io.timeout(deadline, here);
-    let behind = forward(context, &request, &rest, deadline);
-    let (here, mut failed) = tokio::join!(biased; here, behind);
+    let here = async {
+        let filled = request.filled(context).await?;
+        let made = detached(make(context.clone(), filled, sync, is_copy));
+        Res::Ok(context.io.timeout(deadline, made).await)
+    };
+    let behind = async { Ok(forward(context, &request, &rest, deadline).await) };
+    let (here, mut failed) = tokio::try_join!(biased; here, behind)?;
     match here {
         Ok(Ok(mine)) => failed.extend(mine.into_iter().map(|(block, why)| (block, me, why))),
         Ok(Err(failure)) => failed.extend(request.all_failed(me, &failure)),
@@ -155,6 +157,7 @@ async fn forward(
     let mut failed = Failed::new();
     while let Some((next, others)) = rest.split_first() {
         rest = others;
+        let started = started.max(request.body.progress_ns());
         let gone = Duration::from_nanos(context.io.mono_ns().saturating_sub(started));
         match forward_to(
             context,

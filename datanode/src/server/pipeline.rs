@@ -1,11 +1,15 @@
 //! Write pipelines. Each packet is written locally and forwarded downstream concurrently.
 
+use super::intake;
+use super::upstream::{Replies, Requests};
+use crate::body::Body;
 use crate::context::Context;
 use crate::downstream::Downstream;
 use crate::errno::{EBADMSG, EBUSY, EHOSTUNREACH, EINVAL, EIO, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::store::{Replica, Writer, detached, packet_matches};
-use boomfs_io::Io;
+use boomfs_io::{Io, watch};
+use boomfs_wire::frame::FrameError;
 use boomfs_wire::{
     BlockId, BlockToken, ClusterId, Failure, FromDataNode, Generation, MAX_PACKET_RANGES, MAX_READ,
     NodeAddr, NodeId, PacketRange, ToDataNode,
@@ -14,10 +18,15 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Timeout for opening a pipeline, at its first member.
 const OPEN: Duration = Duration::from_secs(5);
-/// Timeout for a packet or close, at the first member.
+/// Idle timeout of a connection with an open pipeline.
+pub(super) const PIPELINE_IDLE: Duration = Duration::from_secs(600);
+/// Packets that are forwarded ahead of the one that is being acknowledged.
+const WINDOW: usize = 7;
+/// How long a packet or close may make no progress, at the first member.
 pub(super) const PACKET: Duration = Duration::from_secs(10);
 
 /// A replica is synced whenever so many consecutive bytes have arrived. The disk then works while the client sends, and
@@ -48,6 +57,8 @@ pub(crate) struct Pipeline {
     failed: Failed,
     /// The latest run of consecutive writes that no sync has covered.
     streamed: Range<u64>,
+    /// A packet was not written here, and later ones may have been sent already.
+    has_missed: bool,
 }
 
 /// The contents of [`ToDataNode::OpenPipeline`].
@@ -169,6 +180,7 @@ impl Pipeline {
             next: behind.next,
             failed: Vec::new(),
             streamed: 0..0,
+            has_missed: false,
         };
         Ok((pipeline, opened))
     }
@@ -183,16 +195,123 @@ impl Pipeline {
             && request.rest.first().map(|first| first.node) == next
     }
 
-    /// Writes a packet locally and downstream.
-    pub async fn packet(
+    /// Serves consecutive packets, and returns the request that follows them. Packets are forwarded while they arrive,
+    /// without waiting for the acknowledgment of earlier ones. Each member verifies a packet before it writes it.
+    pub(super) async fn stream(
+        &mut self,
+        first: intake::Request,
+        requests: &mut Requests,
+        replies: &mut Replies,
+    ) -> Result<Option<intake::Request>, FrameError> {
+        let (io, holder) = (self.context.io.clone(), self.holder);
+        let deadline = within(PACKET, Duration::from_secs(2), self.behind);
+        let mut next = self.next.take();
+        let (mut sender, mut receiver) = next
+            .as_mut()
+            .map(|next| (&mut next.sender, &mut next.receiver))
+            .unzip();
+        let (forwarded, mut unacknowledged) = mpsc::channel(WINDOW);
+        // Why the connection downstream is of no more use.
+        let broken = &watch::Sender::new(None::<Failure>);
+        let until_broken = || async move {
+            broken
+                .subscribe()
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .flatten()
+        };
+        let forward = async move {
+            let mut request = first;
+            while let ToDataNode::Packet { parts, sync } = &request.message {
+                let _ = forwarded
+                    .send((
+                        parts.clone(),
+                        *sync,
+                        request.body.clone(),
+                        request.slot.take(),
+                    ))
+                    .await;
+                if let Some(sender) = &mut sender {
+                    tokio::select! {
+                        biased;
+                        _ = until_broken() => {}
+                        sent = sender.send(&request.message, &request.body) => if let Err(failure) = sent {
+                            broken.set(Some(failure));
+                        },
+                    }
+                }
+                drop(request);
+                match requests.next(PIPELINE_IDLE, holder).await {
+                    Ok(Some(next)) => request = next,
+                    // The packets so far are still acknowledged.
+                    ended => return Ok(ended),
+                }
+            }
+            Ok::<_, FrameError>(Ok(Some(request)))
+        };
+        let acknowledge = async {
+            while let Some((parts, sync, body, _slot)) = unacknowledged.recv().await {
+                let behind = async {
+                    let receiver = receiver.as_mut()?;
+                    let answer = tokio::select! {
+                        biased;
+                        answer = receiver.receive(&io, &body, deadline) => answer,
+                        Some(failure) = until_broken() => Err(failure),
+                    };
+                    Some((
+                        matches!(answer, Ok(FromDataNode::Failed(_))),
+                        failed_members(&receiver.node, answer),
+                    ))
+                };
+                let here = self.write_packet(parts, sync, &body, deadline);
+                let (here, behind) = replies
+                    .during(&body, async { tokio::join!(biased; here, behind) })
+                    .await?;
+                self.has_missed |= !matches!(here, Ok(Ok(())));
+                // An invalid packet is the sender's fault, and the next member refuses it too.
+                let behind = behind.filter(|(is_refused, _)| !(*is_refused && here.is_err()));
+                self.failed
+                    .extend(behind.into_iter().flat_map(|(_, failed)| failed));
+                if let Some((_, failure)) = self.failed.first() {
+                    broken.set(Some(failure.clone()));
+                    receiver = None;
+                }
+                let answer =
+                    here.map_or_else(FromDataNode::Failed, |written| self.acknowledgment(written));
+                replies.send(&answer, &[]).await?;
+            }
+            Ok(())
+        };
+        let (following, ()) = tokio::try_join!(biased; forward, acknowledge)?;
+        self.next = next.filter(|_| self.failed.is_empty());
+        following
+    }
+
+    /// Writes a packet locally. The outer error means that the packet is invalid.
+    async fn write_packet(
         &mut self,
         parts: Vec<PacketRange>,
         sync: bool,
-        body: Bytes,
-    ) -> Res<FromDataNode> {
+        body: &Body,
+        deadline: Duration,
+    ) -> Res<Res<()>> {
         let block = self.writer.replica.block;
-        let filled = fill(&self.context, block, &parts, &body)?;
-        let deadline = within(PACKET, Duration::from_secs(2), self.behind);
+        let filled = fill(&self.context, block, &parts, &body.whole().await?)?;
+        // Zeros must not take the place of the missed packet.
+        let leaves_gap = |length| parts.first().is_some_and(|part| part.offset > length);
+        if self.has_missed
+            && self
+                .writer
+                .replica
+                .info()
+                .is_some_and(|info| leaves_gap(info.length))
+        {
+            return Ok(Err(fail(
+                EIO,
+                format!("block {block}: an earlier packet was not written"),
+            )));
+        }
         let syncs_behind = self.note_streamed(&parts, sync);
         let writer = self.writer.clone();
         let here = detached(async move {
@@ -215,8 +334,7 @@ impl Pipeline {
             }
             Ok(())
         });
-        let message = ToDataNode::Packet { parts, sync };
-        Ok(self.both(here, &message, &body, deadline).await)
+        Ok(on_disk(&self.context, deadline, here).await)
     }
 
     /// Returns whether a packet completes a run of [`SYNC_BEHIND`] bytes.
@@ -280,7 +398,7 @@ impl Pipeline {
             checksums: crcs,
             grant,
         };
-        Ok(self.both(here, &message, &[], deadline).await)
+        Ok(self.both(here, &message, deadline).await)
     }
 
     /// Runs `here` while forwarding `message`. The reply lists the members that failed.
@@ -288,26 +406,23 @@ impl Pipeline {
         &mut self,
         here: impl Future<Output = Res<()>>,
         message: &ToDataNode,
-        body: &[u8],
         deadline: Duration,
     ) -> FromDataNode {
-        let io = self.context.io.clone();
-        let here = io.timeout(deadline, here);
-        let behind = ask_downstream(&io, &mut self.next, message, body, deadline);
-        let (here, behind) = tokio::join!(biased; here, behind);
-        let mut failed = Vec::new();
-        match here {
-            Ok(Ok(())) => {}
-            Ok(Err(failure)) => failed.push((self.me, failure)),
-            Err(e) => {
-                let why = format!("the DataNode's disk is not responding: {e}");
-                failed.push((self.me, fail(self.context.store.timeout_errno(), why)));
-            }
-        }
-        if !behind.is_empty() {
-            self.next = None;
-        }
-        self.failed.extend(behind);
+        let behind = async {
+            let next = self.next.as_mut()?;
+            let answer = next
+                .ask(&self.context.io, message, &Body::empty(), deadline)
+                .await;
+            Some(failed_members(next.node(), answer))
+        };
+        let (here, behind) = tokio::join!(biased; on_disk(&self.context, deadline, here), behind);
+        self.failed.extend(behind.unwrap_or_default());
+        self.next.take_if(|_| !self.failed.is_empty());
+        self.acknowledgment(here)
+    }
+
+    fn acknowledgment(&self, here: Res<()>) -> FromDataNode {
+        let mut failed = Vec::from_iter(here.err().map(|failure| (self.me, failure)));
         failed.extend(self.failed.iter().cloned());
         FromDataNode::Written { failed }
     }
@@ -329,13 +444,11 @@ impl Pipeline {
         });
         // A copy syncs up to a whole block.
         let deadline = if copy {
-            super::intake::TRANSFER_TIMEOUT
+            intake::TRANSFER_TIMEOUT
         } else {
             within(PACKET, Duration::from_secs(2), self.behind)
         };
-        let closed = self
-            .both(here, &ToDataNode::ClosePipeline, &[], deadline)
-            .await;
+        let closed = self.both(here, &ToDataNode::ClosePipeline, deadline).await;
         if let Some(next) = self.next.take() {
             self.context.idle.keep(&self.context.io, next);
         }
@@ -455,7 +568,7 @@ async fn continue_downstream(
 ) -> DownstreamMembers {
     let node = next.node().node;
     let open = request.for_next(node, request.rest.get(1..).unwrap_or_default());
-    let answer = next.ask(io, &open, &[], deadline).await;
+    let answer = next.ask(io, &open, &Body::empty(), deadline).await;
     match answer.and_then(|answer| opened(next, answer)) {
         Ok((next, members, failed)) => DownstreamMembers {
             next: Some(next),
@@ -521,7 +634,7 @@ async fn open_at(
     let open = request.for_next(next.node, others);
     if let Some(mut downstream) = context.idle.take(io, next) {
         // Allow all the remaining time: the next node may have to wait for its own downstream timeout.
-        match downstream.ask(io, &open, &[], left).await {
+        match downstream.ask(io, &open, &Body::empty(), left).await {
             Ok(answer) => return opened(downstream, answer),
             // The pooled connection may be dead. Retrying is safe: a duplicate open supersedes the first, and is
             // refused once data has been written.
@@ -537,7 +650,7 @@ async fn open_at(
     }
     let left = left.saturating_sub(Duration::from_nanos(io.mono_ns().saturating_sub(started)));
     let mut downstream = Downstream::connect(&context.outward(), next, left).await?;
-    let answer = downstream.ask(io, &open, &[], left).await?;
+    let answer = downstream.ask(io, &open, &Body::empty(), left).await?;
     opened(downstream, answer)
 }
 
@@ -548,21 +661,25 @@ fn opened(downstream: Downstream, answer: FromDataNode) -> Res<(Downstream, Vec<
     }
 }
 
-async fn ask_downstream(
-    io: &Io,
-    next: &mut Option<Downstream>,
-    message: &ToDataNode,
-    body: &[u8],
+async fn on_disk(
+    context: &Context,
     deadline: Duration,
-) -> Failed {
-    let Some(downstream) = next else {
-        return Vec::new();
-    };
-    let node = downstream.node().node;
-    match downstream.ask(io, message, body, deadline).await {
+    work: impl Future<Output = Res<()>>,
+) -> Res<()> {
+    context.io.timeout(deadline, work).await.map_err(|e| {
+        fail(
+            context.store.timeout_errno(),
+            format!("the DataNode's disk is not responding: {e}"),
+        )
+    })?
+}
+
+/// The failures that the next member's answer to a write stands for.
+fn failed_members(next: &NodeAddr, answer: Res<FromDataNode>) -> Failed {
+    match answer {
         Ok(FromDataNode::Written { failed }) => failed,
-        Ok(other) => vec![(node, unexpected(downstream.node(), &other))],
-        Err(failure) => vec![(node, failure)],
+        Ok(FromDataNode::Failed(failure)) | Err(failure) => vec![(next.node, failure)],
+        Ok(other) => vec![(next.node, unexpected(next, &other))],
     }
 }
 
@@ -579,6 +696,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Found { .. } => "Found",
         FromDataNode::Holes { .. } => "Holes",
         FromDataNode::Recovered { .. } => "Recovered",
+        FromDataNode::Progress => "Progress",
     };
     fail(
         EIO,

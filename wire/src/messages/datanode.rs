@@ -5,7 +5,8 @@ use crate::frame::Message;
 use crate::ids::{BlockId, ClusterId, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// A request to a DataNode. A connection carries any number of them in sequence.
+/// A request to a DataNode. A connection carries any number of them, and they are answered in order. A sender need not
+/// wait for one answer before its next request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToDataNode {
     /// Opens a write pipeline; forwarded to `rest[0]` with `rest[1..]`. Answered by [`FromDataNode::Opened`] once every
@@ -170,6 +171,15 @@ pub enum ToDataNode {
     },
 }
 
+impl ToDataNode {
+    /// Asks for [`FromDataNode::Progress`] on this connection, and is not answered. No block has the ID 0, so earlier
+    /// releases ignore it, whereas a new variant would make them close the connection.
+    pub const REPORT_PROGRESS: ToDataNode = ToDataNode::Suspect {
+        block: BlockId(0),
+        grant: None,
+    };
+}
+
 /// Where a client on the DataNode's machine finds chunks. The file can change at any time, so only data that
 /// matches the checksums of the same reply is valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,6 +309,9 @@ pub enum FromDataNode {
         /// Where to read them, if the body is empty.
         file: Option<FileRange>,
     },
+    /// Not an answer: data of the oldest unanswered request has reached this or a later member during the last second.
+    /// Sent only after [`ToDataNode::REPORT_PROGRESS`].
+    Progress,
 }
 
 impl Message for ToDataNode {
