@@ -182,7 +182,7 @@ pub const PARALLEL_FLUSHES: usize = 128;
 pub const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an idle connection is kept.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a DataNode may take to open a pipeline, or to write and sync a packet.
+/// How long a DataNode may be silent while it opens a pipeline, or writes and syncs a packet.
 pub const PIPELINE_DEADLINE: Duration = Duration::from_secs(15);
 /// How long a write waits for free space when none is being reclaimed.
 pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -190,7 +190,7 @@ pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 pub const RECLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the partitions' answers serve other waiting writes.
 pub const RECLAIM_ANSWER_TTL: Duration = Duration::from_millis(250);
-/// How long a DataNode may take to answer one read.
+/// How long a DataNode may be silent during a read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a failed DataNode is tried last for reads.
 pub const DEMOTION: Duration = Duration::from_secs(10);
@@ -205,6 +205,8 @@ pub const FILE_BLOCKS: u64 = 262_144;
 pub const FILE_SIZE: u64 = i64::MAX as u64;
 /// Maximum size of a pipeline packet, in bytes.
 pub const PACKET: u64 = boomfs_wire::MAX_READ;
+/// Unacknowledged packets per writer. They fill a link of 1 Gbit/s if all hops of a pipeline take 50 ms together.
+pub const PACKETS_IN_FLIGHT: usize = 7;
 /// Maximum buffered bytes per writer. Above half of this, partial packets are sent too.
 pub const DIRTY_BYTES: usize = 8 << 20;
 /// Unacknowledged bytes of all writers. Once half are in use, each writer gets an equal share.

@@ -41,6 +41,15 @@ impl Deadline {
         output
     }
 
+    /// Allows the whole time again, because the call has made progress.
+    pub fn restart(&mut self, io: &Io) {
+        *self = Deadline::after(io, self.span);
+    }
+
+    pub fn postpone(&mut self, by: Duration) {
+        self.at_ns = self.at_ns.saturating_add(nanos(by));
+    }
+
     /// The original time limit.
     pub fn span(&self) -> Duration {
         self.span

@@ -63,7 +63,7 @@ impl Bundles {
     }
 
     /// Stores a complete new block of at most [`MAX_READ`] bytes, on disk if `sync` is set. Returns the members that
-    /// failed. Time in the queue postpones `deadline`.
+    /// failed. Time in the queue postpones `deadline`, and it restarts once a member has the block.
     pub async fn store(
         self: &Arc<Self>,
         pool: &Arc<Pool>,
@@ -121,11 +121,16 @@ impl Bundles {
             *deadline = postponed;
         }
         let left = deadline.left(&pool.io).unwrap_or_default();
-        match pool.io.timeout(left, outcome).await {
-            Ok(Ok(failed)) => failed,
+        match pool.unless_stalled(left, outcome).await {
+            Some(Ok(failed)) => {
+                if !at.nodes.iter().all(|node| has_failed(&failed, node)) {
+                    deadline.restart(&pool.io);
+                }
+                failed
+            }
             late => {
                 let why = match late {
-                    Err(late) => late.to_string(),
+                    None => format!("timed out after {left:?}"),
                     _ => "the client is closed".to_owned(),
                 };
                 let failed = |node: &NodeAddr| (node.node, NodeError::Broken(why.clone()));

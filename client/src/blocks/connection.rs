@@ -3,7 +3,7 @@
 use crate::describe::variant_name;
 use crate::limits;
 use crate::retry::Deadline;
-use boomfs_io::{Io, ReadHalf, WriteHalf};
+use boomfs_io::{Io, Meter, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{FrameError, read_message, write_message};
 use boomfs_wire::{
     BLOCK_TOKEN_EXPIRED, Failure, FromDataNode, NodeAddr, NodeId, ToDataNode, errno, role,
@@ -93,7 +93,7 @@ pub fn has_failed(failed: &Failed, member: &NodeAddr) -> bool {
     failed.iter().any(|(node, _)| *node == member.node)
 }
 
-/// The timeout of one write or sync request.
+/// How long a write or sync request may make no progress.
 pub fn write_timeout(io: &Io, deadline: Deadline) -> Result<Duration, NodeError> {
     let late = || NodeError::Broken("the deadline has passed".to_owned());
     let left = deadline.left(io).ok_or_else(late)?;
@@ -105,68 +105,126 @@ pub struct Counters {
     pub requests: AtomicU64,
     pub written_bytes: AtomicU64,
     pub read_bytes: AtomicU64,
+    /// When a write last made progress, or was held back to wait out a shortage.
+    pub progress_ns: AtomicU64,
 }
 
 /// A connection may return to the pool only after all its replies were read.
 pub struct DataConn {
-    pub io: Io,
+    pub sender: RequestSender,
+    pub receiver: ReplyReceiver,
+}
+
+pub struct RequestSender {
     pub addr: String,
-    reader: BufReader<ReadHalf>,
     writer: WriteHalf,
     traffic: Arc<Counters>,
 }
 
+pub struct ReplyReceiver {
+    io: Io,
+    addr: String,
+    reader: BufReader<ReadHalf>,
+    traffic: Arc<Counters>,
+    /// The time in which the DataNode has reported progress, until a caller takes it.
+    pub transfer_time: Duration,
+}
+
 impl DataConn {
-    pub async fn connect(io: &Io, addr: &str, traffic: &Arc<Counters>) -> Result<Self, NodeError> {
+    /// `meter` counts the bytes of the new connection.
+    pub async fn connect(
+        io: &Io,
+        addr: &str,
+        traffic: &Arc<Counters>,
+        meter: Meter,
+    ) -> Result<Self, NodeError> {
         let stream = io.connect(addr, role::DATANODE, limits::CONNECT_DEADLINE);
         let stream = stream.await.map_err(|e| match e.kind() {
             ErrorKind::TimedOut => NodeError::TimedOut(e.to_string()),
             _ => NodeError::of_socket(&e, e.to_string()),
         })?;
-        let (reader, writer) = stream.into_split();
-        Ok(DataConn {
+        let (reader, writer) = stream.into_metered(meter);
+        let mut sender = RequestSender {
+            addr: addr.to_owned(),
+            writer,
+            traffic: Arc::clone(traffic),
+        };
+        sender.write(&ToDataNode::REPORT_PROGRESS, &[]).await?;
+        let receiver = ReplyReceiver {
             io: io.clone(),
             addr: addr.to_owned(),
             reader: BufReader::new(reader),
-            writer,
             traffic: Arc::clone(traffic),
-        })
+            transfer_time: Duration::ZERO,
+        };
+        Ok(DataConn { sender, receiver })
     }
 
-    pub async fn send(
+    /// Sends a request and reads its reply. A refused connection gets that before the request is sent, and is then
+    /// closed by the DataNode.
+    pub async fn call(
         &mut self,
         message: &ToDataNode,
         body: &[u8],
         within: Duration,
-    ) -> Result<(), NodeError> {
-        let addr = &self.addr;
-        let why = |e: &dyn fmt::Display| format!("sending to {addr} failed: {e}");
+    ) -> Result<(FromDataNode, Bytes), NodeError> {
+        tokio::select! {
+            biased;
+            Err(error) = self.sender.send(message, body) => Err(error),
+            answer = self.receiver.answer(within) => answer,
+        }
+    }
+}
+
+impl RequestSender {
+    /// Has no timeout, so the caller must wait for an answer at the same time.
+    pub async fn send(&mut self, message: &ToDataNode, body: &[u8]) -> Result<(), NodeError> {
         let (traffic, len) = (&self.traffic, body.len() as u64);
         traffic.requests.fetch_add(1, Ordering::Relaxed);
         traffic.written_bytes.fetch_add(len, Ordering::Relaxed);
-        let sending = async { Ok(write_message(&mut self.writer, message, body).await?) };
-        let sent = self.io.timeout(within, sending).await;
-        sent.map_err(|e| NodeError::TimedOut(why(&e)))?
-            .map_err(|e| NodeError::of_socket(&e, why(&e)))
+        self.write(message, body).await
     }
 
+    async fn write(&mut self, message: &ToDataNode, body: &[u8]) -> Result<(), NodeError> {
+        let sent = write_message(&mut self.writer, message, body).await;
+        sent.map_err(|e| {
+            let why = format!("sending to {} failed: {e}", self.addr);
+            NodeError::of_socket(&e.into(), why)
+        })
+    }
+}
+
+impl ReplyReceiver {
+    /// Waits for the next answer, until the connection has been idle for `within`.
     pub async fn answer(&mut self, within: Duration) -> Result<(FromDataNode, Bytes), NodeError> {
-        let reading = read_message::<FromDataNode, _>(&mut self.reader);
-        let answer = self.io.timeout(within, reading).await;
-        let why = |e: &dyn fmt::Display| format!("no answer from {}: {e}", self.addr);
-        let answer = answer.map_err(|e| NodeError::TimedOut(why(&e)))?;
-        let answer = answer.map_err(|e| match &e {
-            FrameError::Io(cause) => NodeError::of_socket(cause, why(&e)),
-            _ => NodeError::Broken(why(&e)),
-        });
-        match answer? {
-            Some((FromDataNode::Failed(failure), _)) => Err(NodeError::Failed(failure)),
-            Some((answer, body)) => {
-                let len = body.len() as u64;
-                self.traffic.read_bytes.fetch_add(len, Ordering::Relaxed);
-                Ok((answer, body))
+        let meter = self.reader.get_ref().meter();
+        loop {
+            let reading = read_message::<FromDataNode, _>(&mut self.reader);
+            let answer = self
+                .io
+                .idle_timeout(within, || meter.total(), reading)
+                .await;
+            let why = |e: &dyn fmt::Display| format!("no answer from {}: {e}", self.addr);
+            let answer = answer.map_err(|e| NodeError::TimedOut(why(&e)))?;
+            let answer = answer.map_err(|e| match &e {
+                FrameError::Io(cause) => NodeError::of_socket(cause, why(&e)),
+                _ => NodeError::Broken(why(&e)),
+            });
+            match answer? {
+                Some((FromDataNode::Progress, _)) => {
+                    self.transfer_time += Duration::from_secs(1);
+                    self.traffic
+                        .progress_ns
+                        .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
+                }
+                Some((FromDataNode::Failed(failure), _)) => return Err(NodeError::Failed(failure)),
+                Some((answer, body)) => {
+                    let len = body.len() as u64;
+                    self.traffic.read_bytes.fetch_add(len, Ordering::Relaxed);
+                    return Ok((answer, body));
+                }
+                None => return Err(NodeError::Broken(why(&"connection closed by peer"))),
             }
-            None => Err(NodeError::Broken(why(&"connection closed by peer"))),
         }
     }
 }

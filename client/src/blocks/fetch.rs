@@ -17,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// One read of a file.
 pub struct Fetch<'a> {
@@ -165,7 +166,11 @@ impl Fetch<'_> {
         Ok(())
     }
 
-    async fn gather(&self, locations: &Locations, range: Range<u64>) -> Result<Bytes, NoReplica> {
+    async fn gather(
+        &mut self,
+        locations: &Locations,
+        range: Range<u64>,
+    ) -> Result<Bytes, NoReplica> {
         let mut gathered = BytesMut::new();
         let mut at = range.start;
         while at < range.end {
@@ -183,11 +188,14 @@ impl Fetch<'_> {
                 && at < data_end
             {
                 let end = data_end.min(at + MAX_READ);
+                let began_ns = self.pool.io.mono_ns();
                 let bytes = self.any_replica(block, at - block_start, end - at).await?;
                 if at == range.start && end == range.end {
                     return Ok(bytes);
                 }
                 gathered.extend_from_slice(&bytes);
+                self.deadline
+                    .postpone(Duration::from_nanos(self.pool.io.mono_ns() - began_ns));
                 at = end;
             } else {
                 let zeros = usize::try_from(block_end - at).unwrap_or(usize::MAX);

@@ -8,6 +8,8 @@ use boomfs_wire::{
     NodeAddr, NodeId, PacketRange, ToDataNode,
 };
 use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The parameters of a new pipeline.
 #[derive(Clone, Debug)]
@@ -38,6 +40,7 @@ impl PipelineParams {
 
 /// An open pipeline. Dropping it without [`Pipeline::close`] breaks its connection.
 pub struct Pipeline {
+    pool: Arc<Pool>,
     conn: DataConn,
     /// The block's offset in the file.
     pub block_start: u64,
@@ -77,7 +80,7 @@ fn refusals(failed: Vec<(NodeId, Failure)>) -> Failed {
 impl Pipeline {
     /// Opens a pipeline through all working `targets`, and reports those that failed.
     pub async fn open(
-        pool: &Pool,
+        pool: &Arc<Pool>,
         opening: &PipelineParams,
         block_start: u64,
         targets: &[NodeAddr],
@@ -99,6 +102,7 @@ impl Pipeline {
                     let asked = std::iter::once(head).chain(rest);
                     let joined = asked.filter(|node| members.contains(&node.node));
                     let pipeline = Pipeline {
+                        pool: Arc::clone(pool),
                         conn,
                         block_start,
                         members: joined.cloned().collect(),
@@ -117,17 +121,15 @@ impl Pipeline {
     /// Has all members adopt a new generation over the open connections. After an error the pipeline is unusable.
     pub async fn reopen(
         &mut self,
-        pool: &Pool,
         opening: &PipelineParams,
         deadline: Deadline,
     ) -> Result<(), Failed> {
         let (head, rest) = self.members.split_first().ok_or_else(Failed::new)?;
-        let request = opening.request(pool, head, rest);
-        self.send(&request, &[], deadline).await?;
-        match self.answer(deadline).await? {
+        let request = opening.request(&self.pool, head, rest);
+        match self.exchange(&[(request, Bytes::new())], deadline).await? {
             FromDataNode::Opened { failed, .. } if failed.is_empty() => Ok(()),
             FromDataNode::Opened { failed, .. } => Err(refusals(failed)),
-            answer => Err(self.head_failed(NodeError::unexpected(&answer))),
+            answer => Err(head_failed(&self.members, NodeError::unexpected(&answer))),
         }
     }
 
@@ -139,30 +141,50 @@ impl Pipeline {
         how: PacketFlags,
         deadline: Deadline,
     ) -> Result<(), Failed> {
-        let part = |(offset, bytes): &(u64, Bytes)| PacketRange {
-            offset: *offset,
-            length: bytes.len() as u64,
-            checksums: checksums(*offset, bytes),
+        let mut requests = vec![packet_request(packet, how.sync)];
+        requests.extend(how.close.then(|| (ToDataNode::ClosePipeline, Bytes::new())));
+        self.write(&requests, deadline).await
+    }
+
+    /// Sends the packets of a window without waiting for each acknowledgment, until the window is empty. After an error
+    /// the pipeline is unusable.
+    pub async fn stream(
+        &mut self,
+        window: &(impl Window + Sync),
+        deadline: &mut Deadline,
+    ) -> Result<(), Failed> {
+        let (pool, members) = (&self.pool, &self.members);
+        let DataConn { sender, receiver } = &mut self.conn;
+        let sending = async {
+            loop {
+                let (request, body) = packet_request(&window.next().await, false);
+                if let Err(error) = sender.send(&request, &body).await {
+                    return Err(head_failed(members, error));
+                }
+            }
         };
-        let parts = packet.iter().map(part).collect();
-        let body: Bytes = match packet {
-            [(_, bytes)] => bytes.clone(),
-            many => many
-                .iter()
-                .flat_map(|(_, bytes)| bytes.iter().copied())
-                .collect(),
+        let receiving = async {
+            loop {
+                let answer = async { receiver.answer(write_timeout(&pool.io, *deadline)?).await };
+                let (answer, _) = answer.await.map_err(|e| head_failed(members, e))?;
+                acknowledged(members, answer)?;
+                deadline.restart(&pool.io);
+                receiver.transfer_time = Duration::ZERO;
+                if !window.advance() {
+                    return Ok(());
+                }
+            }
         };
-        let message = ToDataNode::Packet {
-            parts,
-            sync: how.sync,
-        };
-        self.send(&message, &body, deadline).await?;
-        if how.close {
-            self.send(&ToDataNode::ClosePipeline, &[], deadline).await?;
-            // The packet and the close are acknowledged separately.
-            self.await_ack(deadline).await?;
+        tokio::select! {
+            biased;
+            failed = sending => failed,
+            outcome = receiving => outcome,
         }
-        self.await_ack(deadline).await
+    }
+
+    /// The time since the last call in which data was moving. It does not count against a deadline.
+    pub fn take_transfer_time(&mut self) -> Duration {
+        std::mem::take(&mut self.conn.receiver.transfer_time)
     }
 
     /// Has every member copy a prefix of another block from its own disk.
@@ -181,16 +203,15 @@ impl Pipeline {
                 checksums: Vec::new(),
                 grant: original.grant.clone(),
             };
-            self.send(&copy, &[], deadline).await?;
-            self.await_ack(deadline).await?;
+            self.write(&[(copy, Bytes::new())], deadline).await?;
         }
         Ok(())
     }
 
     /// Closes the pipeline, which finalizes its replicas.
     pub async fn close(&mut self, deadline: Deadline) -> Result<(), Failed> {
-        self.send(&ToDataNode::ClosePipeline, &[], deadline).await?;
-        self.await_ack(deadline).await
+        self.write(&[(ToDataNode::ClosePipeline, Bytes::new())], deadline)
+            .await
     }
 
     /// Recovers the connection after a clean close.
@@ -198,35 +219,82 @@ impl Pipeline {
         self.conn
     }
 
-    async fn send(
+    async fn write(
         &mut self,
-        message: &ToDataNode,
-        body: &[u8],
+        requests: &[(ToDataNode, Bytes)],
         deadline: Deadline,
     ) -> Result<(), Failed> {
-        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
-        let sent = self.conn.send(message, body, within).await;
-        sent.map_err(|e| self.head_failed(e))
+        let answer = self.exchange(requests, deadline).await?;
+        acknowledged(&self.members, answer)
     }
 
-    async fn await_ack(&mut self, deadline: Deadline) -> Result<(), Failed> {
-        match self.answer(deadline).await? {
-            FromDataNode::Written { failed } if failed.is_empty() => Ok(()),
-            FromDataNode::Written { failed } => Err(refusals(failed)),
-            answer => Err(self.head_failed(NodeError::unexpected(&answer))),
+    /// Sends requests in one round trip and returns the last answer. The others must be acknowledgments.
+    async fn exchange(
+        &mut self,
+        requests: &[(ToDataNode, Bytes)],
+        deadline: Deadline,
+    ) -> Result<FromDataNode, Failed> {
+        let (pool, members) = (&self.pool, &self.members);
+        let failed = |error| head_failed(members, error);
+        let DataConn { sender, receiver } = &mut self.conn;
+        let within = write_timeout(&pool.io, deadline).map_err(failed)?;
+        let sending = async {
+            for (request, body) in requests {
+                sender.send(request, body).await.map_err(failed)?;
+            }
+            Ok(())
+        };
+        let receiving = async {
+            for _ in 1..requests.len() {
+                acknowledged(members, receiver.answer(within).await.map_err(failed)?.0)?;
+            }
+            Ok(receiver.answer(within).await.map_err(failed)?.0)
+        };
+        tokio::select! {
+            biased;
+            Err(failed) = sending => Err(failed),
+            outcome = receiving => outcome,
         }
     }
+}
 
-    async fn answer(&mut self, deadline: Deadline) -> Result<FromDataNode, Failed> {
-        let within = write_timeout(&self.conn.io, deadline).map_err(|e| self.head_failed(e))?;
-        let answer = self.conn.answer(within).await;
-        Ok(answer.map_err(|e| self.head_failed(e))?.0)
-    }
+/// The packets of [`Pipeline::stream`]. There is at least one.
+pub trait Window {
+    /// Waits for the next packet to send, as extents at block offsets.
+    fn next(&self) -> impl Future<Output = Vec<(u64, Bytes)>> + Send;
 
-    /// Attributes a connection failure to the first member, to which the client is connected.
-    fn head_failed(&self, error: NodeError) -> Failed {
-        Vec::from_iter(self.members.first().map(|head| (head.node, error)))
+    /// All members have the oldest packet. Returns whether another one follows.
+    fn advance(&self) -> bool;
+}
+
+fn packet_request(packet: &[(u64, Bytes)], sync: bool) -> (ToDataNode, Bytes) {
+    let part = |(offset, bytes): &(u64, Bytes)| PacketRange {
+        offset: *offset,
+        length: bytes.len() as u64,
+        checksums: checksums(*offset, bytes),
+    };
+    let parts = packet.iter().map(part).collect();
+    let body = match packet {
+        [(_, bytes)] => bytes.clone(),
+        many => many
+            .iter()
+            .flat_map(|(_, bytes)| bytes.iter().copied())
+            .collect(),
+    };
+    (ToDataNode::Packet { parts, sync }, body)
+}
+
+fn acknowledged(members: &[NodeAddr], answer: FromDataNode) -> Result<(), Failed> {
+    match answer {
+        FromDataNode::Written { failed } if failed.is_empty() => Ok(()),
+        FromDataNode::Written { failed } => Err(refusals(failed)),
+        answer => Err(head_failed(members, NodeError::unexpected(&answer))),
     }
+}
+
+/// Attributes a connection failure to the first member, to which the client is connected.
+fn head_failed(members: &[NodeAddr], error: NodeError) -> Failed {
+    Vec::from_iter(members.first().map(|head| (head.node, error)))
 }
 
 /// Checksums data at a block offset, split at the block's chunk boundaries.

@@ -5,7 +5,7 @@ use crate::blocks::connection::{Counters, DataConn, NodeError};
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
-use boomfs_io::Io;
+use boomfs_io::{Io, Meter};
 use boomfs_wire::{ClusterId, FromDataNode, Ino, NodeAddr, NodeId, ToDataNode};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -26,8 +26,8 @@ pub struct Pool {
     pub cluster: ClusterId,
     /// Callers hold a permit from one of these while they use a connection.
     pub budgets: Budgets,
-    /// When a packet was last acknowledged, or held back to wait out a shortage.
-    progress_ns: AtomicU64,
+    /// The traffic with each DataNode that has been used.
+    meters: Mutex<HashMap<String, Meter>>,
     /// Until when a recent shortage keeps pipelines from being cached.
     short_until_ns: AtomicU64,
 
@@ -49,7 +49,7 @@ impl Pool {
     pub fn new(io: Io, cluster: ClusterId) -> Pool {
         Pool {
             budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
-            progress_ns: AtomicU64::new(0),
+            meters: Mutex::default(),
             short_until_ns: AtomicU64::new(0),
             io,
             cluster,
@@ -65,7 +65,8 @@ impl Pool {
 
     /// Records that the write path is not stalled.
     pub fn note_progress(&self) {
-        self.progress_ns
+        self.traffic
+            .progress_ns
             .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
     }
 
@@ -78,7 +79,7 @@ impl Pool {
             if let Ok(output) = self.io.timeout(left, &mut future).await {
                 return Some(output);
             }
-            let progress_ns = self.progress_ns.load(Ordering::Relaxed);
+            let progress_ns = self.traffic.progress_ns.load(Ordering::Relaxed);
             let stalled = Duration::from_nanos(self.io.mono_ns().saturating_sub(progress_ns));
             left = span.checked_sub(stalled).filter(|left| !left.is_zero())?;
         }
@@ -96,7 +97,7 @@ impl Pool {
         let mut kept = BTreeSet::new();
         self.idle
             .lock()
-            .retain(|(_, conn)| kept.insert(conn.addr.clone()));
+            .retain(|(_, conn)| kept.insert(conn.sender.addr.clone()));
     }
 
     /// Whether descriptors or memory were short a moment ago.
@@ -118,15 +119,12 @@ impl Pool {
             let was_idle = idle.is_some();
             let mut conn = match idle.take() {
                 Some(conn) => conn,
-                None => DataConn::connect(&self.io, addr, &self.traffic)
+                None => DataConn::connect(&self.io, addr, &self.traffic, self.meter(addr).child())
                     .await
                     .map_err(|error| self.note_failure(addr, error))?,
             };
-            let reply = match conn.send(message, body, within).await {
-                Ok(()) => conn.answer(within).await,
-                Err(error) => Err(error),
-            };
-            match reply {
+            conn.receiver.transfer_time = Duration::ZERO;
+            match conn.call(message, body, within).await {
                 Ok((answer, body)) => return Ok((conn, answer, body)),
                 Err(NodeError::Broken(_)) if was_idle => {}
                 Err(error) => {
@@ -137,6 +135,15 @@ impl Pool {
                 }
             }
         }
+    }
+
+    /// The traffic of all connections to a DataNode.
+    pub fn meter(&self, addr: &str) -> Meter {
+        self.meters
+            .lock()
+            .entry(addr.to_owned())
+            .or_default()
+            .clone()
     }
 
     fn note_failure(&self, addr: &str, error: NodeError) -> NodeError {
@@ -159,7 +166,9 @@ impl Pool {
         self.expire_idle();
         let mut idle = self.idle.lock();
         // The most recently used connection is the most likely to work.
-        let at = idle.iter().rposition(|(_, conn)| conn.addr == addr)?;
+        let at = idle
+            .iter()
+            .rposition(|(_, conn)| conn.sender.addr == addr)?;
         idle.remove(at).map(|(_, conn)| conn)
     }
 

@@ -54,7 +54,10 @@ pub async fn report_corrupt(
     let (block, grant) = (at.block, at.grant.clone());
     tracing::warn!(node = %node.node, block = %block, "replica returned corrupt data: {why}");
     let suspect = ToDataNode::Suspect { block, grant };
-    let _ = conn.send(&suspect, &[], limits::READ_DEADLINE).await;
+    let _ = pool
+        .io
+        .timeout(limits::READ_DEADLINE, conn.sender.send(&suspect, &[]))
+        .await;
     pool.demote(&node.addr);
     NodeError::Corrupt(why)
 }

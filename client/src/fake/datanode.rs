@@ -61,6 +61,9 @@ impl Fake {
     async fn serve_data(&self, node: NodeId, mut reader: ReadHalf, mut writer: WriteHalf) {
         let mut open = None;
         while let Ok(Some((message, body))) = read_message::<ToDataNode, _>(&mut reader).await {
+            if message == ToDataNode::REPORT_PROGRESS {
+                continue;
+            }
             let delay = self.state().datanode_delay;
             if !delay.is_zero() {
                 self.world.node(&format!("dn{node}")).sleep(delay).await;

@@ -16,3 +16,4 @@ pub mod shared;
 mod space;
 mod state;
 mod unshare;
+mod window;

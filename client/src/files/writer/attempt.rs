@@ -123,7 +123,7 @@ impl Attempt {
     pub async fn await_resources(&mut self, pool: &Pool) {
         pool.note_progress();
         self.backoff.wait(&pool.io).await;
-        self.deadline = Deadline::after(&pool.io, self.deadline.span());
+        self.deadline.restart(&pool.io);
     }
 
     pub fn note(&mut self, failed: &Failed) {

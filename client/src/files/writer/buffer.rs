@@ -67,7 +67,8 @@ impl Writer {
     fn try_put(self: &Arc<Writer>, offset: u64, part: &[u8], memory: Permit) -> bool {
         let (io, limit) = (&self.io, self.pool.budgets.buffer_limit());
         let mut state = self.state();
-        let has_space = state.dirty.is_empty() || state.dirty.cost() + part.len() <= limit;
+        let buffered = state.buffered();
+        let has_space = buffered == 0 || buffered + part.len() <= limit;
         let fits = has_space && state.pauses == 0;
         state.space_wanted |= !fits;
         if fits {
@@ -75,6 +76,9 @@ impl Writer {
             state.insert(offset, part, self.meta.timestamp(), io.mono_ns());
             // Another descriptor may have started a background close while this write waited.
             self.in_background.store(false, Ordering::Relaxed);
+        }
+        if state.dirty.has_full() {
+            self.sendable.notify_waiters();
         }
         let send = state.dirty.has_full() || state.dirty.cost() >= limit / 2 || !fits;
         if send && !state.sender_runs {

@@ -133,6 +133,11 @@ impl Dirty {
         }
     }
 
+    /// The end of the data that [`Dirty::take_full`] would return.
+    pub fn next_full_end(&self) -> Option<u64> {
+        self.full.first().map(|start| self.cell_end(*start))
+    }
+
     /// Removes a run of data that reaches the end of its cell.
     pub fn take_full(&mut self) -> Option<(u64, Bytes)> {
         let last = *self.full.first()?;

@@ -39,7 +39,7 @@ impl Writer {
         pipeline: &mut Pipeline,
         packet: &[(u64, Bytes)],
         how: PacketFlags,
-        deadline: Deadline,
+        mut deadline: Deadline,
     ) -> Result<(), SendError> {
         let overwritten = {
             let state = self.state();
@@ -62,6 +62,7 @@ impl Writer {
         pipeline
             .packet(packet, PacketFlags::default(), deadline)
             .await?;
+        deadline.postpone(pipeline.take_transfer_time());
         let ends = packet.iter().map(|(at, bytes)| at + bytes.len() as u64);
         at.length = ends.fold(at.length, u64::max);
         let opening = PipelineParams {
@@ -69,7 +70,7 @@ impl Writer {
             grant: next.grant.clone(),
             ..self.opening(&at, Some((at.generation, at.length)))
         };
-        pipeline.reopen(&self.pool, &opening, deadline).await?;
+        pipeline.reopen(&opening, deadline).await?;
         pipeline.has_overwritten = false;
         let (start, members) = (pipeline.block_start, pipeline.members.clone());
         // A file that is synced after an overwrite is usually overwritten again.

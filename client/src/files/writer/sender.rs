@@ -1,4 +1,4 @@
-//! Sends buffered data to the replicas, one packet at a time.
+//! Sends buffered data to the replicas.
 
 use crate::blocks::pipeline::PacketFlags;
 use crate::blocks::tails::Tail;
@@ -123,7 +123,8 @@ impl Writer {
         self.on_block(sender, block_start, &nothing, how).await
     }
 
-    /// Sends a packet with block-relative offsets, rebuilding the pipeline until all its members acknowledge.
+    /// Sends a packet with block-relative offsets, rebuilding the pipeline until all its members acknowledge. A packet
+    /// without flags must be in flight, and others may follow it (`window.rs`).
     fn on_block<'a>(
         &'a self,
         sender: &'a mut Sender,
@@ -163,10 +164,18 @@ impl Writer {
                 let Some(mut pipeline) = open.take() else {
                     return Ok(());
                 };
-                match self
-                    .send_packet(&mut pipeline, packet, how, attempt.deadline)
-                    .await
-                {
+                let sent = match how.sync || how.close {
+                    true => {
+                        self.send_packet(&mut pipeline, packet, how, attempt.deadline)
+                            .await
+                    }
+                    false => self
+                        .stream(&mut pipeline, &mut attempt.deadline)
+                        .await
+                        .map_err(SendError::Members),
+                };
+                attempt.deadline.postpone(pipeline.take_transfer_time());
+                match sent {
                     Ok(()) => {
                         match slot.filter(|_| !how.close) {
                             Some(slot) => sender.pipelines.push(Cached {

@@ -81,6 +81,8 @@ pub struct Writer {
     pub gate: Arc<tokio::sync::RwLock<()>>,
     /// Notified when the buffer may accept more data.
     pub(super) buffer_space: Notify,
+    /// Notified when another packet may join those in flight.
+    pub(super) sendable: Notify,
 }
 
 /// Blocks new writes until dropped.
@@ -129,6 +131,7 @@ impl Writer {
             sender: tokio::sync::Mutex::default(),
             gate: Arc::default(),
             buffer_space: Notify::new(),
+            sendable: Notify::new(),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::files::writer::dirty::{Dirty, clip};
 use crate::limits::PACKET;
 use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PACKET_RANGES, NodeAddr};
 use bytes::{Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]
@@ -65,8 +65,8 @@ pub type Packet = Vec<(u64, Bytes)>;
 #[derive(Debug, Default)]
 pub struct WriterState {
     pub dirty: Dirty,
-    /// The packet in flight.
-    pub sending: Packet,
+    /// The packets in flight, oldest first. They belong to one block.
+    pub sending: VecDeque<Packet>,
     /// The part of the dirty budget that covers `dirty` and `sending`.
     pub memory: Permit,
     /// A write-back worker is flushing this file.
@@ -159,7 +159,12 @@ impl WriterState {
 
     /// Returns the budget that the buffer no longer needs.
     fn release_memory(&mut self) {
-        let sending: usize = self.sending.iter().map(|(_, bytes)| bytes.len()).sum();
+        let sending: usize = self
+            .sending
+            .iter()
+            .flatten()
+            .map(|(_, bytes)| bytes.len())
+            .sum();
         self.memory.shrink_to(self.dirty.cost() + sending);
     }
 
@@ -173,8 +178,12 @@ impl WriterState {
     /// Gives up the unwritten part of the range reserved by a failed append, so that the next one leaves no hole.
     pub fn cancel_append(&mut self, reserved: Range<u64>) {
         if self.size == reserved.end {
-            let sending = self.sending.last();
-            let sending = sending.map_or(0, |(start, bytes)| start + bytes.len() as u64);
+            let ends = self
+                .sending
+                .iter()
+                .flatten()
+                .map(|(start, bytes)| start + bytes.len() as u64);
+            let sending = ends.max().unwrap_or(0);
             let written = self.acked_size.max(sending).max(self.dirty.end());
             self.size = reserved.start.max(written);
         }
@@ -192,8 +201,22 @@ impl WriterState {
         if self.dirty.is_empty() {
             self.dirty_since_ns = None;
         }
-        self.sending.clone_from(&taken);
+        self.sending.push_back(taken.clone());
         Some(taken)
+    }
+
+    /// Takes the next full packet if it lies in this block. The one that fills the block is left, because it closes the
+    /// pipeline.
+    pub fn take_following(&mut self, block_start: u64) -> Option<Packet> {
+        let end = self.dirty.next_full_end()?;
+        let is_inside = end > block_start && end - block_start < self.block_size;
+        is_inside.then(|| self.take(0, true))?
+    }
+
+    /// The bytes that count against the file's buffer: all but those of the oldest packet in flight.
+    pub fn buffered(&self) -> usize {
+        let following = self.sending.iter().skip(1).flatten();
+        self.dirty.cost() + following.map(|(_, bytes)| bytes.len()).sum::<usize>()
     }
 
     /// Fills a packet with further extents of the same block.
@@ -213,9 +236,9 @@ impl WriterState {
         packet
     }
 
-    /// Records that all members acknowledged the packet in flight.
+    /// Records that all members acknowledged the oldest packet in flight.
     pub fn acknowledged(&mut self, flags: PacketFlags) {
-        for (offset, bytes) in std::mem::take(&mut self.sending) {
+        for (offset, bytes) in self.sending.pop_front().unwrap_or_default() {
             let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
             if let Some(block) = self.blocks.get_mut(&start) {
                 self.is_sparse |= offset - start > block.at.length;
@@ -243,14 +266,14 @@ impl WriterState {
         block.is_some_and(|block| !block.overwrites.is_empty())
     }
 
-    /// A block's last overwrites, except those that a truncation or the packet in flight may have replaced.
+    /// A block's last overwrites, except those that a truncation or a packet in flight may have replaced.
     pub fn verifiable_overwrites(&self, block_start: u64) -> Vec<Overwrite> {
         let Some(block) = self.blocks.get(&block_start) else {
             return Vec::new();
         };
         let stands = |(range, _): &&Overwrite| {
             let in_file = block_start + range.start..block_start + range.end;
-            let mut sending = self.sending.iter();
+            let mut sending = self.sending.iter().flatten();
             range.end <= block.at.length
                 && sending.all(|(start, bytes)| clip(*start, bytes, &in_file).is_none())
         };
@@ -410,7 +433,7 @@ impl WriterState {
 
     /// The unacknowledged data in a range, oldest first.
     pub fn waiting(&self, range: &Range<u64>) -> Vec<(u64, Bytes)> {
-        let sending = self.sending.iter().filter_map(|(start, bytes)| {
+        let sending = self.sending.iter().flatten().filter_map(|(start, bytes)| {
             clip(*start, bytes, range).map(|(start, part)| (start, bytes.slice_ref(part)))
         });
         sending.chain(self.dirty.in_range(range.clone())).collect()
