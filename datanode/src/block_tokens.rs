@@ -185,8 +185,13 @@ impl Authorizer {
                 EACCES,
                 "recovering deleted replicas requires an admin certificate",
             )),
+            ToDataNode::Probe { .. } if !visit.is(role::DATANODE) => Err(fail(
+                EACCES,
+                "measuring a link requires a DataNode's certificate",
+            )),
             // Packets belong to a pipeline that was authorized at open, and syncing existing data is harmless.
             ToDataNode::Scrub { .. }
+            | ToDataNode::Probe { .. }
             | ToDataNode::Recover { .. }
             | ToDataNode::Packet { .. }
             | ToDataNode::ClosePipeline
@@ -211,6 +216,7 @@ impl Authorizer {
             | ToDataNode::Recover { .. }
             | ToDataNode::Packet { .. }
             | ToDataNode::ClosePipeline
+            | ToDataNode::Probe { .. }
             | ToDataNode::Sync { .. } => false,
         };
         (has_grant || *visit.met == PeerAuth::Anybody) && self.check(visit, message).is_ok()

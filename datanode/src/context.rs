@@ -7,15 +7,17 @@ use crate::errno::{EAGAIN, EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::Metrics;
 use crate::mutex::lock;
 use crate::namenodes::NameNodes;
+use crate::network_meter::NetworkMeter;
 use crate::pacer::Pacer;
 use crate::partitions::Partitions;
 use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
 use crate::store::Store;
-use boomfs_io::{Io, PeerAuth, watch};
+use boomfs_io::{DiskProbe, Io, PeerAuth, watch};
 use boomfs_wire::{BlockId, ClusterId, DiskState, FromDataNode, NodeAddr, NodeId, ToDataNode};
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -70,6 +72,12 @@ pub(crate) struct Context {
     pub idle: IdlePool,
     /// Limits the bandwidth of re-replication, drains and balancing.
     pub copy_pacer: Pacer,
+    pub disk_probe: DiskProbe,
+    pub network: Arc<NetworkMeter>,
+    /// Held while the link is measured.
+    pub measuring: tokio::sync::Mutex<()>,
+    /// The last result in bytes per second, or 0.
+    pub link_rate: AtomicU64,
 }
 
 impl Context {
@@ -82,6 +90,10 @@ impl Context {
         clear_data: bool,
     ) -> Context {
         Context {
+            disk_probe: DiskProbe::start(&io, store.shared().names.lock()),
+            network: Arc::new(NetworkMeter::new(io.clone())),
+            measuring: tokio::sync::Mutex::new(()),
+            link_rate: AtomicU64::new(0),
             io,
             store,
             metrics,
@@ -126,7 +138,7 @@ impl Context {
         }
         // The pooled connection may be dead.
         if matches!(&answer, Err(e) if e.errno == EHOSTUNREACH) {
-            let mut new = Downstream::connect(&self.outward(), peer, left).await?;
+            let mut new = self.connect(peer, left).await?;
             answer = new.ask(io, message, body, left).await;
             kept = Some(new);
         }
@@ -137,12 +149,13 @@ impl Context {
         answer
     }
 
-    /// The [`Io`] for connecting to other DataNodes.
-    pub fn outward(&self) -> Io {
-        match self.clear_data {
+    /// Connects to another DataNode, for block data.
+    pub async fn connect(&self, peer: &NodeAddr, deadline: Duration) -> Res<Downstream> {
+        let io = match self.clear_data {
             true => self.io.in_clear(),
             false => self.io.clone(),
-        }
+        };
+        Downstream::connect(&io, peer, &self.network.bytes, deadline).await
     }
 
     /// Rejects a request for another cluster. Returns this node's ID.

@@ -4,7 +4,7 @@ mod idle;
 
 use crate::body::Body;
 use crate::errno::{EHOSTUNREACH, ETIMEDOUT, Res, fail};
-use boomfs_io::{Io, ReadHalf, WriteHalf};
+use boomfs_io::{Io, Meter, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{FrameError, encode_message, read_message, write_flushed, write_message};
 use boomfs_wire::{Failure, FromDataNode, NodeAddr, ToDataNode, role};
 use std::fmt::Display;
@@ -37,7 +37,12 @@ fn broken(NodeAddr { node, addr }: &NodeAddr, why: impl Display) -> Failure {
 }
 
 impl Downstream {
-    pub async fn connect(io: &Io, node: &NodeAddr, deadline: Duration) -> Res<Downstream> {
+    pub async fn connect(
+        io: &Io,
+        node: &NodeAddr,
+        meter: &Meter,
+        deadline: Duration,
+    ) -> Res<Downstream> {
         let stream = io
             .connect(&node.addr, role::DATANODE, deadline.min(CONNECT))
             .await;
@@ -56,7 +61,7 @@ impl Downstream {
                 ),
             )
         })?;
-        let (reader, writer) = stream.into_split();
+        let (reader, writer) = stream.into_metered(meter.child());
         let mut sender = Sender {
             node: node.clone(),
             writer,

@@ -28,6 +28,7 @@ mod link;
 mod metrics;
 mod mutex;
 mod namenodes;
+mod network_meter;
 mod node;
 mod pacer;
 mod partition_links;

@@ -3,6 +3,7 @@
 mod copy;
 mod ended;
 mod fence;
+mod measure;
 mod sync;
 mod throughput;
 
@@ -20,6 +21,7 @@ use copy::{Copier, Job};
 use ended::LinkEnd;
 use fence::Fence;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use throughput::ThroughputMeter;
 use tokio::io::BufReader;
@@ -281,7 +283,7 @@ impl Link {
         let mut full_at = None;
         let mut beat_at = None;
         let mut last_sent = None;
-        let mut sent_load = [None, None, None, None];
+        let mut sent_load = [const { None }; 5];
         let mut meter = ThroughputMeter::new(&self.context.store.shared().metrics, io.mono_ns());
         let mut sent_partitions = None;
         self.report_partitions(writer, &mut sent_partitions).await?;
@@ -326,6 +328,10 @@ impl Link {
                         self.send(writer, last_sent.insert(message)).await?;
                     }
                 }
+                let copies = self.copier.take_unreported();
+                if !copies.is_empty() {
+                    self.send(writer, &ToNameNode::Copying { copies }).await?;
+                }
                 // Otherwise the NameNode knows them all: it has named them on this connection.
                 if sent_partitions.is_some() || self.context.partitions.has_removed() {
                     self.report_partitions(writer, &mut sent_partitions).await?;
@@ -357,7 +363,7 @@ impl Link {
     }
 
     /// The reports that are sent when they have changed.
-    fn load(&self, now_ns: u64, meter: &mut ThroughputMeter) -> [ToNameNode; 4] {
+    fn load(&self, now_ns: u64, meter: &mut ThroughputMeter) -> [ToNameNode; 5] {
         let bytes = self.context.store.settled_bytes();
         let rates = self.context.reads.rates(now_ns);
         [
@@ -365,6 +371,12 @@ impl Link {
             ToNameNode::ReadRates { rates },
             self.context.store.journal_position(),
             meter.report(&self.context.store.shared().metrics, now_ns),
+            ToNameNode::Vitals {
+                disk_wait_ns: self.context.disk_probe.wait().as_nanos() as u64,
+                disk_latency_ns: self.context.disk_probe.latency().as_nanos() as u64,
+                transfer_rate: self.context.network.transfer_rate(),
+                link_rate: self.context.link_rate.load(Ordering::Relaxed),
+            },
         ]
     }
 
@@ -461,6 +473,10 @@ async fn read_orders(
             FromNameNode::Flush { number } => {
                 // The leader repeats a request that finds the queue full.
                 let _ = syncs.try_send(number);
+                continue;
+            }
+            FromNameNode::MeasureLink { peers } => {
+                boomfs_io::spawn(measure::measure(context.clone(), peers));
                 continue;
             }
             FromNameNode::UpgradeFormat { format } if is_root => {

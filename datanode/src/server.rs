@@ -94,13 +94,14 @@ pub(crate) async fn serve(
             let (requests, arrived) = mpsc::channel(1);
             let intake = Intake {
                 io: context.io.clone(),
+                network: context.network.clone(),
                 // A DataNode forwards at the pace of each of its clients, so its connections share no budget.
                 budget: budgets.of(certificate.map(|peer| peer.number)),
                 read_ahead: budgets.read_ahead,
                 requests,
             };
             let met = stream.met().clone();
-            let (reader, writer) = stream.into_split();
+            let (reader, writer) = stream.into_metered(context.network.bytes.child());
             let mut requests = Requests {
                 context: context.clone(),
                 met: met.clone(),
@@ -325,6 +326,10 @@ impl Connection {
                 self.context.suspect(block);
                 return None;
             }
+            ToDataNode::Probe { reply_bytes } => Ok((
+                FromDataNode::Probed,
+                vec![0; reply_bytes.min(MAX_READ) as usize].into(),
+            )),
             ToDataNode::Scrub { cluster } => self.scrub(cluster).await.map(plain),
             ToDataNode::Recover { cluster, replicas } => {
                 self.recover(cluster, replicas).await.map(plain)

@@ -91,6 +91,8 @@ impl Link {
                 | ToNameNode::JournalPosition { .. }
                 | ToNameNode::ReadRates { .. }
                 | ToNameNode::Throughput { .. }
+                | ToNameNode::Vitals { .. }
+                | ToNameNode::Copying { .. }
                 | ToNameNode::Received { .. } => {}
                 other => panic!("{other:?}"),
             }

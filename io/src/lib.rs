@@ -9,6 +9,7 @@
 
 #[doc(hidden)]
 pub mod address;
+mod disk_probe;
 mod file;
 mod handshake;
 mod isolated;
@@ -37,6 +38,7 @@ pub use node::Io;
 pub use task::Boxed;
 #[doc(hidden)]
 pub use {
+    disk_probe::DiskProbe,
     file::{DirItem, File, LockGuard, Open, Space},
     mac as seal,
     meter::Meter,

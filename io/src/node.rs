@@ -480,6 +480,17 @@ impl Io {
         }
     }
 
+    /// Writes and syncs the first byte of a file. In a simulation, it only takes as long.
+    pub(crate) async fn probe_disk(&self, p: &Path) -> io::Result<()> {
+        match &self.inner {
+            Inner::Real(_) => real::probe_disk(p).await,
+            Inner::Sim(node) => {
+                node.probe_disk().await;
+                Ok(())
+            }
+        }
+    }
+
     /// The current limit on open descriptors of this process; `None` if there is none.
     #[must_use]
     pub fn descriptor_limit(&self) -> Option<u64> {

@@ -300,6 +300,15 @@ pub(crate) async fn lock(p: &Path) -> io::Result<fs::File> {
     .await
 }
 
+pub(crate) async fn probe_disk(p: &Path) -> io::Result<()> {
+    on_path(p, |p| {
+        let file = options().write(true).open(p)?;
+        file.write_all_at(b"\n", 0)?;
+        file.sync_data()
+    })
+    .await
+}
+
 pub(crate) async fn space(p: &Path) -> io::Result<Space> {
     on_path(p, |p| {
         let about = rustix::fs::statvfs(&p)?;

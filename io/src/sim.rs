@@ -63,7 +63,7 @@ const SYNC_DELAY_MS: u64 = 2;
 
 struct Shared {
     state: Mutex<State>,
-    /// A node died or a partition healed.
+    /// A node died, a partition healed or a disk resumed.
     changed: Notify,
 }
 
@@ -95,6 +95,8 @@ struct NodeState {
     fail_next_sync: bool,
     injection: Option<Injection>,
     sync_delay_ms: u64,
+    /// Writes and syncs wait while this is set.
+    is_disk_hung: bool,
     /// No operation completes while this is set.
     paused: bool,
     /// Tasks to wake on resume.
@@ -142,6 +144,7 @@ impl NodeState {
             fail_next_sync: false,
             injection: None,
             sync_delay_ms: SYNC_DELAY_MS,
+            is_disk_hung: false,
             paused: false,
             sleepers: Vec::new(),
         }

@@ -30,7 +30,7 @@ pub(crate) use layout::SharedDir;
 pub use layout::{Layout, Options, PARTITION};
 
 use crate::metrics::Metrics;
-use boomfs_io::{File, Io, LockGuard, Open};
+use boomfs_io::{DiskProbe, File, Io, LockGuard, Open};
 use boomfs_wire::ClusterId;
 use layout::{Part, numbered};
 use record::{BASE_FORMAT, Entry, Identity};
@@ -287,6 +287,10 @@ pub struct Store {
 }
 
 impl Store {
+    pub(crate) fn probe_disk(&self) -> DiskProbe {
+        DiskProbe::start(&self.shared.io, self.shared.layout.lock())
+    }
+
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
     }

@@ -36,7 +36,8 @@ pub use partition::{Partition, PartitionAddresses};
 pub use query::{QueryMode, QueryPage, QueryRequest};
 pub use read::ReadOp;
 pub use status::{
-    Identity, NameNodeStatus, NodeStatus, ObserverInfo, Site, StatFs, Status, ViewReport,
+    Identity, Impairment, NameNodeStatus, NodeStatus, ObserverInfo, Site, StatFs, Status,
+    ViewReport,
 };
 
 #[doc(hidden)]

@@ -3,7 +3,6 @@
 
 use crate::body::Body;
 use crate::context::Context;
-use crate::downstream::Downstream;
 use crate::errno::{EAGAIN, EBUSY, EIO, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::mutex::lock;
@@ -14,6 +13,7 @@ use boomfs_wire::{
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -22,6 +22,8 @@ use tokio::sync::Semaphore;
 const PARALLEL: usize = 4;
 /// Maximum queued copies. Further commands are dropped; the NameNode repeats them.
 const MAX_WAITING: usize = 8192;
+/// A third of the time after which the NameNode gives a copy up.
+const REPORT_NS: u64 = 10_000_000_000;
 const OPEN: Duration = Duration::from_secs(5);
 const PACKET: Duration = Duration::from_secs(10);
 const CLOSE: Duration = Duration::from_secs(35);
@@ -39,7 +41,10 @@ pub(crate) struct Job {
 pub(crate) struct Copier {
     context: Arc<Context>,
     running: Semaphore,
-    known: Mutex<BTreeSet<(BlockId, NodeId)>>,
+    /// When a target last acknowledged data.
+    progress_ns: AtomicU64,
+    /// The pending copies, and when each was ordered or last reported, in monotonic ns.
+    known: Mutex<BTreeMap<(BlockId, NodeId), u64>>,
     /// The small copies that wait for the next batch to each target. A target is listed while a task sends its batches.
     batches: Mutex<BTreeMap<NodeId, VecDeque<Job>>>,
 }
@@ -49,6 +54,7 @@ impl Copier {
         Copier {
             context,
             running: Semaphore::new(PARALLEL),
+            progress_ns: AtomicU64::new(0),
             known: Mutex::default(),
             batches: Mutex::default(),
         }
@@ -59,9 +65,10 @@ impl Copier {
         let target = job.target.node;
         {
             let mut known = lock(&self.known);
-            if known.len() >= MAX_WAITING || !known.insert((job.block, target)) {
+            if known.len() >= MAX_WAITING || known.contains_key(&(job.block, target)) {
                 return;
             }
+            known.insert((job.block, target), self.context.io.mono_ns());
         }
         // Before the cluster allows packing, the target may run a release without batches.
         if !(1..=MAX_PACKED).contains(&job.length) || !self.context.store.shared().packs() {
@@ -72,6 +79,27 @@ impl Copier {
             boomfs_io::spawn(self.clone().send_batches(target));
         }
         batches.entry(target).or_default().push_back(job);
+    }
+
+    /// The pending copies that are due for a report, which keeps the NameNode from ordering others in their place.
+    pub fn take_unreported(&self) -> Vec<(BlockId, NodeId)> {
+        let (mut due, now_ns) = (Vec::new(), self.context.io.mono_ns());
+        // Copies that only wait for a target that does not answer should be ordered elsewhere.
+        if now_ns.saturating_sub(self.progress_ns.load(Ordering::Relaxed)) >= 3 * REPORT_NS {
+            return due;
+        }
+        for (copy, since_ns) in lock(&self.known).iter_mut() {
+            if now_ns.saturating_sub(*since_ns) >= REPORT_NS {
+                *since_ns = now_ns;
+                due.push(*copy);
+            }
+        }
+        due
+    }
+
+    fn note_progress(&self) {
+        self.progress_ns
+            .store(self.context.io.mono_ns(), Ordering::Relaxed);
     }
 
     fn start_pipeline(self: &Arc<Self>, job: Job) {
@@ -187,6 +215,7 @@ impl Copier {
         let refused: BTreeSet<BlockId> =
             match context.ask_peer(&target, &message, &body, PACKET).await {
                 Ok(FromDataNode::Stored { failed }) => {
+                    self.note_progress();
                     failed.iter().map(|(block, ..)| *block).collect()
                 }
                 // Each pipeline would wait as long, while other targets have work.
@@ -214,7 +243,7 @@ impl Copier {
             ..
         } = *job;
         let (replica, found) = self.source(job)?;
-        let mut downstream = Downstream::connect(&self.context.outward(), target, OPEN).await?;
+        let mut downstream = self.context.connect(target, OPEN).await?;
         let open = ToDataNode::OpenPipeline {
             cluster: self.context.store.identity().await.cluster,
             block,
@@ -251,6 +280,7 @@ impl Copier {
             self.context.copy_pacer.admit(io, chunks.data.len()).await;
             let body = Body::from(Bytes::from(chunks.data));
             written(downstream.ask(io, &packet, &body, PACKET).await?)?;
+            self.note_progress();
         }
         // Disconnecting without ClosePipeline makes the target discard the copy.
         check_unchanged(&replica, found)?;

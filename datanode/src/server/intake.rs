@@ -2,6 +2,7 @@
 
 use crate::body::Body;
 use crate::mutex::lock;
+use crate::network_meter::NetworkMeter;
 use boomfs_io::Io;
 use boomfs_wire::ToDataNode;
 use boomfs_wire::frame::{FrameError, read_header_after, read_prefix};
@@ -71,6 +72,7 @@ pub(super) struct Request {
 /// Reads the requests of one connection ahead of their processing.
 pub(super) struct Intake {
     pub io: Io,
+    pub network: Arc<NetworkMeter>,
     pub budget: Arc<Semaphore>,
     pub read_ahead: Arc<Semaphore>,
     pub requests: mpsc::Sender<Result<Request, FrameError>>,
@@ -111,6 +113,8 @@ impl Intake {
                 .timeout(TRANSFER_TIMEOUT, read_header_after(reader, &prefix));
             let message = header.await.map_err(std::io::Error::from)??;
             let body = Body::arriving(prefix.body_len());
+            let is_data = body.len() > 0 && !matches!(message, ToDataNode::Probe { .. });
+            let _transfer = is_data.then(|| self.network.transfer());
             place.send(Ok(Request {
                 message,
                 body: body.clone(),
@@ -174,6 +178,7 @@ mod tests {
         let (requests, mut arrived) = mpsc::channel(2);
         let intake = Intake {
             io: io.clone(),
+            network: Arc::new(NetworkMeter::new(io.clone())),
             budget: budget.clone(),
             read_ahead: Budgets::new().read_ahead,
             requests,

@@ -649,7 +649,7 @@ async fn open_at(
         }
     }
     let left = left.saturating_sub(Duration::from_nanos(io.mono_ns().saturating_sub(started)));
-    let mut downstream = Downstream::connect(&context.outward(), next, left).await?;
+    let mut downstream = context.connect(next, left).await?;
     let answer = downstream.ask(io, &open, &Body::empty(), left).await?;
     opened(downstream, answer)
 }
@@ -697,6 +697,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Holes { .. } => "Holes",
         FromDataNode::Recovered { .. } => "Recovered",
         FromDataNode::Progress => "Progress",
+        FromDataNode::Probed => "Probed",
     };
     fail(
         EIO,

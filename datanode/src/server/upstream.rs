@@ -51,6 +51,8 @@ pub(super) struct Replies {
 
 impl Replies {
     pub async fn send(&mut self, answer: &FromDataNode, body: &[u8]) -> Result<(), FrameError> {
+        let is_data = !body.is_empty() && *answer != FromDataNode::Probed;
+        let _transfer = is_data.then(|| self.context.network.transfer());
         let meter = self.writer.meter();
         let sending = write_message(&mut self.writer, answer, body);
         let sent =

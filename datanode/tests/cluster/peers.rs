@@ -141,6 +141,8 @@ impl NameNode {
             ToNameNode::Used { .. }
             | ToNameNode::ReadRates { .. }
             | ToNameNode::Throughput { .. }
+            | ToNameNode::Vitals { .. }
+            | ToNameNode::Copying { .. }
             | ToNameNode::JournalPosition { .. } => {}
             other => panic!("a DataNode sent {other:?}"),
         }

@@ -17,6 +17,23 @@ pub(super) fn normalize(p: &Path) -> PathBuf {
 }
 
 impl Node {
+    async fn until_disk_works(&self) {
+        loop {
+            let changed = self.shared.changed.notified();
+            if !self.act(|state| state.node(&self.name).is_disk_hung).await {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Takes as long as an average sync. It uses up no injected fault.
+    pub(crate) async fn probe_disk(&self) {
+        self.until_disk_works().await;
+        let most_ms = self.act(|state| state.node(&self.name).sync_delay_ms).await;
+        self.sleep(Duration::from_millis(most_ms / 2)).await;
+    }
+
     /// Runs a disk operation and traces its result.
     async fn on_disk<T>(
         &self,
@@ -24,6 +41,7 @@ impl Node {
         act: impl FnOnce(&mut super::disk::Disk) -> io::Result<T>,
     ) -> io::Result<T> {
         self.pause().await;
+        self.until_disk_works().await;
         self.act(|state| {
             let done = act(&mut state.node(&self.name).disk);
             self.log(state, &what(), &done);
@@ -122,6 +140,7 @@ impl Node {
             })
             .await;
         self.sleep(wait).await;
+        self.until_disk_works().await;
         failed
     }
 

@@ -224,6 +224,12 @@ impl World {
         node.disk.set_capacity(CAPACITY);
     }
 
+    /// Makes a node's writes and syncs wait, as on a frozen filesystem, or lets them continue.
+    pub fn hang_disk(&self, name: &str, on: bool) {
+        self.0.lock().node(name).is_disk_hung = on;
+        self.wake(Vec::new());
+    }
+
     /// Sets a node's maximum sync latency (default 2 ms).
     pub fn set_sync_delay_ms(&self, name: &str, max: u64) {
         self.0.lock().node(name).sync_delay_ms = max;

@@ -278,7 +278,7 @@ pub(crate) fn voted_slot(vote: &Row) -> Option<u64> {
     u64::try_from(packed::unpack_int(slot)?).ok()
 }
 
-/// Whether the ballot and slots in another NameNode's message are small enough for the rules' arithmetic.
+/// Whether the ballot, slots and counts in another NameNode's message are small enough for the rules' arithmetic.
 pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();
     message.columns.iter().all(|column| {
@@ -289,7 +289,7 @@ pub fn is_in_range(message: &Relation, row: &Row) -> bool {
                 let items = value.strip_prefix(&[LIST]).unwrap_or_default();
                 (packed::split_first(items).0, MAX_ROUND)
             }
-            "Slot" | "CommitIndex" | "Low" | "Kept" => (value, MAX_SLOT),
+            "Slot" | "CommitIndex" | "Low" | "Kept" | "DataNodes" => (value, MAX_SLOT),
             _ => return true,
         };
         packed::unpack_int(number).is_some_and(|number| number <= most)

@@ -56,6 +56,8 @@ pub enum Sent {
     DiscardPartition,
     /// Raise the format of the data directory.
     UpgradeFormat,
+    /// Measure the link.
+    MeasureLink,
 }
 
 /// The events that are sent to connections.
@@ -92,6 +94,7 @@ impl Outputs {
             ("request_sync", 2, Sent::Sync),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
+            ("order_link_check", 2, Sent::MeasureLink),
         ];
         all.into_iter()
             .map(one)
@@ -274,6 +277,9 @@ pub(crate) fn message_for(
             ballot: cluster.ballot,
             number: decode(number)?,
             cluster: decode(group)?,
+        },
+        (Sent::MeasureLink, [_, peers]) => FromNameNode::MeasureLink {
+            peers: decode(peers)?,
         },
         (Sent::UpgradeFormat, [_, format]) => FromNameNode::UpgradeFormat {
             format: decode(format)?,

@@ -265,6 +265,8 @@ fn peer_slots_and_rounds_near_overflow_are_refused() {
             "Digest",
             "Supported",
             "Confirmed",
+            "DiskWait",
+            "DiskLatency",
         ];
         for column in event.columns.iter().filter(|column| column.ty == Type::Int) {
             let alone = Relation {

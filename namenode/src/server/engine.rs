@@ -4,6 +4,7 @@ mod feed;
 mod observed;
 mod pacing;
 mod truncation;
+mod vitals;
 
 use self::pacing::Pacing;
 use super::checkpointer::Checkpointer;
@@ -149,6 +150,7 @@ pub struct Engine {
     /// When the last slot or block report was applied, on the monotonic clock.
     changed_ns: i64,
     pacing: Pacing,
+    vitals: vitals::Vitals,
     /// The last run left out incremental reports, if there were any.
     are_reports_paused: bool,
     /// The last cycle compacted a table, so there may be more to do.
@@ -202,6 +204,7 @@ impl Engine {
         let metrics = rules.metrics.clone();
         metrics.applied_slot.store(applied, Ordering::Relaxed);
         Engine {
+            vitals: vitals::Vitals::new(&rules.program, &store),
             io,
             rules,
             store,

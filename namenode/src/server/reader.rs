@@ -665,6 +665,19 @@ impl Reader {
                     opened,
                     durable,
                 } => self.journal_position(node, [run, opened, durable]).await?,
+                ToNameNode::Vitals {
+                    disk_wait_ns,
+                    disk_latency_ns,
+                    transfer_rate,
+                    link_rate,
+                } => {
+                    self.vitals(
+                        node,
+                        [disk_wait_ns, disk_latency_ns, transfer_rate, link_rate],
+                    )
+                    .await?
+                }
+                ToNameNode::Copying { copies } => self.copies(node, &copies).await?,
                 ToNameNode::Flushed { number } => self.synced(node, number).await?,
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),

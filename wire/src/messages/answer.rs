@@ -1,6 +1,8 @@
 //! The results of commands and read requests.
 
-use super::{Account, At, Attr, Credential, Entry, FileLock, GatewayInfo, Identity, ObserverInfo};
+use super::{
+    Account, At, Attr, Credential, Entry, FileLock, GatewayInfo, Identity, Impairment, ObserverInfo,
+};
 use super::{LocatedBlock, Name, Partition, Site, StatFs, Status, Xattr};
 use crate::{Blob, Ino, NodeId};
 use serde::{Deserialize, Serialize};
@@ -150,6 +152,13 @@ pub enum Answer {
     /// A page of a directory as the rules have packed it (`namenode/rules/reads/list_names.olg`). Converting it would take
     /// longer than making it.
     PackedNames(Blob),
+    /// The result of [`ReadOp::Impairments`](super::ReadOp::Impairments).
+    Impairments {
+        /// The impaired NameNodes of the partition.
+        namenodes: Vec<Impairment>,
+        /// The impaired DataNodes.
+        datanodes: Vec<Impairment>,
+    },
 }
 
 /// The result of [`ReadOp::ReadDelegated`](super::ReadOp::ReadDelegated).

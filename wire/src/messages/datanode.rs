@@ -169,6 +169,11 @@ pub enum ToDataNode {
         /// The access token for reading the block.
         grant: Option<BlockToken>,
     },
+    /// Another DataNode measures its link. The body is discarded. Answered by [`FromDataNode::Probed`].
+    Probe {
+        /// The length of the answer's body, at most [`MAX_READ`].
+        reply_bytes: u64,
+    },
 }
 
 impl ToDataNode {
@@ -312,6 +317,8 @@ pub enum FromDataNode {
     /// Not an answer: data of the oldest unanswered request has reached this or a later member during the last second.
     /// Sent only after [`ToDataNode::REPORT_PROGRESS`].
     Progress,
+    /// The answer to a probe, with zeros as its body.
+    Probed,
 }
 
 impl Message for ToDataNode {

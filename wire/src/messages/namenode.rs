@@ -257,6 +257,22 @@ pub enum ToNameNode {
         /// Bytes per second that were written to replicas.
         written: u64,
     },
+    /// How well a DataNode's disk and link work, sent after each `Welcome` and on changes, at most once per second.
+    Vitals {
+        /// How long the current probe of the disk has taken so far.
+        disk_wait_ns: u64,
+        /// The least time that one of the recent probes took.
+        disk_latency_ns: u64,
+        /// Bytes per second while transfers were waiting for the network; 0 if they hardly were.
+        transfer_rate: u64,
+        /// Bytes per second after the last [`FromNameNode::MeasureLink`], or 0.
+        link_rate: u64,
+    },
+    /// The [`Order::Copy`]s of this NameNode on which a DataNode has been working for a while.
+    Copying {
+        /// The block and target of each.
+        copies: Vec<(BlockId, NodeId)>,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -467,6 +483,11 @@ pub enum FromNameNode {
     UpgradeFormat {
         /// The highest format that the active rule level allows.
         format: u64,
+    },
+    /// Asks a DataNode that has sent [`ToNameNode::Vitals`] to measure its link.
+    MeasureLink {
+        /// The DataNodes to exchange data with.
+        peers: Vec<NodeAddr>,
     },
 }
 

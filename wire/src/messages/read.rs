@@ -216,4 +216,6 @@ pub enum ReadOp {
     },
     /// Since when gateways refuse changes; see [`Op::SetHdfsSafeMode`]. Answer: [`Answer::Time`], which is 0 if they do not.
     HdfsSafeMode,
+    /// The nodes that are live but do not complete their work. Answer: [`Answer::Impairments`].
+    Impairments,
 }

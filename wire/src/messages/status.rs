@@ -159,3 +159,16 @@ pub struct ViewReport {
     /// The cause of its state, or a warning.
     pub message: String,
 }
+
+/// A node that is live but does not complete its work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Impairment {
+    /// The node.
+    pub node: NodeId,
+    /// `stalled`, `slow`, or for a NameNode `isolated` from DataNodes.
+    pub state: String,
+    /// `disk` or `link`.
+    pub cause: String,
+    /// Writers drop this DataNode from their pipelines.
+    pub is_avoided: bool,
+}

@@ -41,6 +41,8 @@ impl Engine {
                 feed.inputs.push((timer.rel, input::timer(time.wall_ns)));
             }
         }
+        feed.inputs
+            .extend(self.vitals.report(&self.store.log, time.mono_ns));
         let full = room != Room::Plenty;
         if self.leadership.full != full {
             self.leadership.full = full;

@@ -1,11 +1,14 @@
-//! A DataNode's reports of its used space, read rates, throughput, journal position and syncs.
+//! A DataNode's reports of its used space, read rates, throughput, vitals, copies, journal position and syncs.
 
 use super::Reader;
 use super::error::Disconnect;
 use crate::codec::event;
 use crate::codec::packer::Packer;
 use crate::server::queue::Payload;
-use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES};
+use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES, NodeId};
+
+/// The leader has no more copies in progress than this (`rules/blocks/repair.olg`).
+const MAX_COPIES: usize = 8192;
 
 /// A cluster has no more partition numbers than this.
 const MAX_PARTITIONS: usize = 1000;
@@ -55,6 +58,26 @@ impl Reader {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(report);
         self.queue_load("reports_position", row).await
+    }
+
+    pub(super) async fn vitals(&mut self, node: u64, vitals: [u64; 4]) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).ints(vitals);
+        self.queue_load("reports_vitals", row).await
+    }
+
+    pub(super) async fn copies(
+        &mut self,
+        node: u64,
+        copies: &[(BlockId, NodeId)],
+    ) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).open();
+        for (block, target) in copies.iter().take(MAX_COPIES) {
+            row.ints([block.0, target.0]);
+        }
+        row.close();
+        self.queue_load("reports_copies", row).await
     }
 
     pub(super) async fn synced(&mut self, node: u64, number: u64) -> Result<(), Disconnect> {
