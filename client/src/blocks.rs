@@ -8,6 +8,7 @@ mod bundles;
 pub mod chunks;
 pub mod connection;
 pub mod fetch;
+mod health;
 pub mod layer;
 pub mod layout;
 pub mod pipeline;

@@ -66,8 +66,8 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use boomfs_wire::{
-    Account, Answer, Identity, NameNodeStatus, NodeId, NodeStatus, Op, Partition, ReadOp,
-    SessionId, Status, text::unescape,
+    Account, Answer, Identity, Impairment, NameNodeStatus, NodeId, NodeStatus, Op, Partition,
+    ReadOp, SessionId, Status, text::unescape,
 };
 
 // Released names.

@@ -192,6 +192,10 @@ pub const RECLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 pub const RECLAIM_ANSWER_TTL: Duration = Duration::from_millis(250);
 /// How long a DataNode may be silent during a read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
+/// A write that waits this long makes the client ask the leader for impaired DataNodes.
+pub const SLOW_WRITE: Duration = Duration::from_millis(200);
+/// How long the answer is used.
+pub const HEALTH_AGE: Duration = Duration::from_secs(5);
 /// How long a failed DataNode is tried last for reads.
 pub const DEMOTION: Duration = Duration::from_secs(10);
 /// How long reads do without a feature that has failed with a DataNode.

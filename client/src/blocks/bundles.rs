@@ -149,7 +149,6 @@ async fn send(pool: &Pool, bundle: Vec<Waiting>) {
     nodes.retain(|node| !silent.contains(&node.node));
     let excluded = silent.iter().map(|node| (*node, NodeError::excluded()));
     let mut failed: Vec<Failed> = vec![excluded.collect(); bundle.len()];
-    let mut targets = nodes.as_slice();
     let body = match bundle.as_slice() {
         [one] => one.bytes.clone(),
         all => {
@@ -159,8 +158,7 @@ async fn send(pool: &Pool, bundle: Vec<Waiting>) {
             body.freeze()
         }
     };
-    while let Some((head, rest)) = targets.split_first() {
-        targets = rest;
+    while let Some((head, rest)) = nodes.split_first() {
         let message = ToDataNode::Store {
             cluster: pool.cluster,
             node: head.node,
@@ -169,8 +167,8 @@ async fn send(pool: &Pool, bundle: Vec<Waiting>) {
             sync: bundle.iter().any(|one| one.sync),
         };
         let called = pool.call(&head.addr, &message, &body, limits::PIPELINE_DEADLINE);
-        let error = match called.await {
-            Ok((conn, FromDataNode::Stored { failed: reported }, _)) => {
+        let (node, error) = match pool.health.unless_avoided(&nodes, called).await {
+            Ok(Ok((conn, FromDataNode::Stored { failed: reported }, _))) => {
                 pool.put_back(conn);
                 for (block, node, failure) in reported {
                     let concerned = bundle.iter().zip(&mut failed);
@@ -180,12 +178,14 @@ async fn send(pool: &Pool, bundle: Vec<Waiting>) {
                 }
                 break;
             }
-            Ok((_, answer, _)) => NodeError::unexpected(&answer),
-            Err(error) => error,
+            Ok(Ok((_, answer, _))) => (head.node, NodeError::unexpected(&answer)),
+            Ok(Err(error)) => (head.node, error),
+            Err(avoided) => (avoided, NodeError::excluded()),
         };
         for failed in &mut failed {
-            failed.push((head.node, error.clone()));
+            failed.push((node, error.clone()));
         }
+        nodes.retain(|other| other.node != node);
     }
     for (one, failed) in bundle.into_iter().zip(failed) {
         if one.nodes.iter().all(|node| has_failed(&failed, node)) {

@@ -69,7 +69,9 @@ impl NodeError {
 
     /// The DataNode was skipped. This is not a timeout, so it does not prolong the exclusion.
     pub fn excluded() -> NodeError {
-        NodeError::Broken("skipped after a recent timeout".to_owned())
+        NodeError::Broken(
+            "skipped after a recent timeout, or because it is stalled or slow".to_owned(),
+        )
     }
 
     pub fn is_unanswered(&self) -> bool {

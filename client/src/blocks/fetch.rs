@@ -261,7 +261,7 @@ impl Fetch<'_> {
         Err(failed)
     }
 
-    /// Orders replicas: local ones first, recently failed ones last, otherwise shuffled per reader.
+    /// Orders replicas: local ones first, impaired and recently failed ones last, otherwise shuffled per reader.
     pub fn nearest_first<'n>(&self, nodes: &'n [NodeAddr]) -> Vec<&'n NodeAddr> {
         let mut nodes: Vec<&NodeAddr> = nodes.iter().collect();
         nodes.sort_by_key(|node| {
@@ -269,6 +269,7 @@ impl Fetch<'_> {
                 .wrapping_mul(0x9e37_79b9_7f4a_7c15)
                 .rotate_left(29);
             (
+                self.pool.health.is_impaired(node.node),
                 self.pool.is_demoted(&node.addr),
                 !self.pool.local.lock().contains(&node.node),
                 !is_loopback(&node.addr),

@@ -5,10 +5,12 @@ use crate::blocks::layout::Layout;
 use crate::blocks::pool::Pool;
 use crate::blocks::tails::Tails;
 use crate::blocks::unsynced::ClosedFiles;
+use crate::limits;
 use crate::metadata::layer::Metadata;
+use crate::retry::Deadline;
 use crate::sync::Mutex;
 use boomfs_io::{Boxed, Io};
-use boomfs_wire::{ClusterId, Ino};
+use boomfs_wire::{Answer, Caller, ClusterId, Ino, ReadOp};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
@@ -74,6 +76,19 @@ impl Blocks {
     pub fn observed(&self, ino: Ino, contents: u64) {
         if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
             layout.observe(contents);
+        }
+    }
+
+    /// Asks the leader for the impaired DataNodes. One of an earlier release refuses, which changes nothing.
+    pub async fn refresh_health(self: Arc<Self>) {
+        let deadline = Deadline::after(&self.meta.io, limits::HEALTH_AGE);
+        let answer = self
+            .meta
+            .session
+            .ask(&Caller::CHECKED, &ReadOp::Impairments, deadline)
+            .await;
+        if let Ok(Answer::Impairments { datanodes, .. }) = answer {
+            self.pool.health.update(datanodes);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::blocks::connection::{DataConn, Failed, NodeError, write_timeout};
 use crate::blocks::pool::Pool;
+use crate::limits;
 use crate::retry::Deadline;
 use boomfs_wire::{
     BlockId, BlockToken, CHUNK, Failure, FromDataNode, Generation, LocatedBlock, MAX_READ,
@@ -72,6 +73,10 @@ impl PacketFlags {
     };
 }
 
+fn avoided(node: NodeId) -> Failed {
+    vec![(node, NodeError::excluded())]
+}
+
 fn refusals(failed: Vec<(NodeId, Failure)>) -> Failed {
     let convert = |(node, failure)| (node, NodeError::Failed(failure));
     failed.into_iter().map(convert).collect()
@@ -94,7 +99,12 @@ impl Pipeline {
                 break;
             };
             let message = opening.request(pool, head, rest);
-            match pool.call(&head.addr, &message, &[], within).await {
+            let began_ns = pool.io.mono_ns();
+            let called = pool.call(&head.addr, &message, &[], within).await;
+            if Duration::from_nanos(pool.io.mono_ns() - began_ns) >= limits::SLOW_WRITE {
+                pool.health.note_wait();
+            }
+            match called {
                 Ok((conn, FromDataNode::Opened { members, failed }, _))
                     if members.contains(&head.node) =>
                 {
@@ -166,7 +176,12 @@ impl Pipeline {
         let receiving = async {
             loop {
                 let answer = async { receiver.answer(write_timeout(&pool.io, *deadline)?).await };
-                let (answer, _) = answer.await.map_err(|e| head_failed(members, e))?;
+                let answer = pool
+                    .health
+                    .unless_avoided(members, answer)
+                    .await
+                    .map_err(avoided)?;
+                let (answer, _) = answer.map_err(|e| head_failed(members, e))?;
                 acknowledged(members, answer)?;
                 deadline.restart(&pool.io);
                 receiver.transfer_time = Duration::ZERO;
@@ -253,7 +268,7 @@ impl Pipeline {
         tokio::select! {
             biased;
             Err(failed) = sending => Err(failed),
-            outcome = receiving => outcome,
+            outcome = pool.health.unless_avoided(members, receiving) => outcome.map_err(avoided)?,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::blocks::budget::Budgets;
 use crate::blocks::connection::{Counters, DataConn, NodeError};
+use crate::blocks::health::Health;
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
@@ -26,6 +27,7 @@ pub struct Pool {
     pub cluster: ClusterId,
     /// Callers hold a permit from one of these while they use a connection.
     pub budgets: Budgets,
+    pub health: Health,
     /// The traffic with each DataNode that has been used.
     meters: Mutex<HashMap<String, Meter>>,
     /// Until when a recent shortage keeps pipelines from being cached.
@@ -50,6 +52,7 @@ impl Pool {
         Pool {
             budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
             meters: Mutex::default(),
+            health: Health::new(io.clone()),
             short_until_ns: AtomicU64::new(0),
             io,
             cluster,
@@ -241,6 +244,7 @@ impl Pool {
 
     /// Ends the exclusion of these DataNodes, because all alternatives failed.
     pub fn readmit(&self, nodes: &[NodeId]) {
+        self.health.readmit(nodes);
         let mut silent = self.silent.lock();
         silent.retain(|node, _| !nodes.contains(node));
     }
@@ -250,7 +254,11 @@ impl Pool {
         let now_ns = self.io.mono_ns();
         let silent = self.silent.lock();
         let still = silent.iter().filter(|(_, until_ns)| **until_ns > now_ns);
-        still.map(|(node, _)| *node).collect()
+        let all: BTreeSet<_> = still
+            .map(|(node, _)| *node)
+            .chain(self.health.avoided())
+            .collect();
+        all.into_iter().collect()
     }
 
     /// The excluded members of a block. Empty if no member would remain.

@@ -9,7 +9,7 @@ use crate::retry::Deadline;
 use boomfs_wire::{
     BlockId, FromDataNode, Ino, LocatedBlock, MAX_SYNCED, NodeId, ReplicaInfo, ToDataNode, errno,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -43,8 +43,13 @@ pub async fn sync_blocks<'a>(
 ) -> HashMap<BlockId, SyncStatus> {
     let mut status: HashMap<BlockId, SyncStatus> = HashMap::new();
     let mut of_node: BTreeMap<NodeId, (&str, Vec<ReplicaInfo>)> = BTreeMap::new();
+    // The DataNodes that have the only replica of a block.
+    let mut needed = BTreeSet::new();
     for at in blocks {
         let status = status.entry(at.block).or_default();
+        if let [only] = at.nodes.as_slice() {
+            needed.insert(only.node);
+        }
         let silent = pool.excluded_among(&at.nodes);
         for node in &at.nodes {
             if silent.contains(&node.node) {
@@ -62,12 +67,18 @@ pub async fn sync_blocks<'a>(
     let mut asked = JoinSet::new();
     for (node, (addr, replicas)) in of_node {
         let (pool, addr) = (Arc::clone(pool), addr.to_owned());
+        let is_needed = needed.contains(&node);
+        let find =
+            move |avoided: &[NodeId]| (!is_needed && avoided.contains(&node)).then_some(node);
         asked.spawn(async move {
             let mut deadline = deadline;
             let _permit = pool.budgets.requests.admit(&pool.io, &mut deadline).await;
             let mut answers = Vec::new();
             for part in replicas.chunks(MAX_SYNCED) {
-                let failed = sync_replicas(&pool, &addr, part, deadline).await;
+                let synced = pool
+                    .health
+                    .unless(find, sync_replicas(&pool, &addr, part, deadline));
+                let failed = synced.await.unwrap_or_else(|_| Err(NodeError::excluded()));
                 answers.push((part.to_vec(), failed));
             }
             (node, answers)

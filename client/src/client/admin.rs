@@ -7,8 +7,8 @@ use crate::error::{Error, expect_done, unexpected};
 use crate::limits;
 use boomfs_io::trust::digest;
 use boomfs_wire::{
-    Answer, BlockId, Caller, Failure, FromDataNode, Identity, Ino, Limits, NodeId, Op, ReadOp,
-    ReplicaInfo, Status, ToDataNode, errno,
+    Answer, BlockId, Caller, Failure, FromDataNode, Identity, Impairment, Ino, Limits, NodeId, Op,
+    ReadOp, ReplicaInfo, Status, ToDataNode, errno,
 };
 use std::time::Duration;
 
@@ -88,6 +88,19 @@ impl Client {
         match self.read(&Caller::CHECKED, ReadOp::Status).await? {
             Answer::Status(status) => Ok(status),
             other => Err(unexpected("status", &other)),
+        }
+    }
+
+    /// The impaired NameNodes and DataNodes. A leader of release 0.2.0 or earlier knows of none.
+    pub async fn impairments(&self) -> Result<[Vec<Impairment>; 2], Error> {
+        match self.read(&Caller::CHECKED, ReadOp::Impairments).await {
+            Ok(Answer::Impairments {
+                namenodes,
+                datanodes,
+            }) => Ok([namenodes, datanodes]),
+            Ok(other) => Err(unexpected("status", &other)),
+            Err(error) if error.errno() == errno::EOPNOTSUPP => Ok(Default::default()),
+            Err(error) => Err(error),
         }
     }
 

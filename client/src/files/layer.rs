@@ -104,6 +104,9 @@ async fn maintain(files: Weak<Files>, io: Io) {
         }
         files.writeback.schedule();
         files.blocks.prune();
+        if files.blocks.pool.health.take_due() {
+            boomfs_io::spawn(Arc::clone(&files.blocks).refresh_health());
+        }
         files.table.prune();
         files.prefetches.prune();
         boomfs_io::spawn(Arc::clone(&files.locks).maintain());

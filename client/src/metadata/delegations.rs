@@ -374,6 +374,7 @@ impl Delegations {
             ReadOp::StatFs
             | ReadOp::ReclaimSpace
             | ReadOp::Status
+            | ReadOp::Impairments
             | ReadOp::Identify
             | ReadOp::CallBack => return 0,
             // Longer paths and unlisted requests may depend on any queued command.

@@ -71,6 +71,8 @@ pub struct State<H: Hooks> {
     /// Commands that were queued without a permit. As many freed permits are not returned.
     pub(super) overdrawn: usize,
     next_req: u64,
+    /// Requests for impaired nodes. Like renewals, they depend on time and are not part of [`Traffic`].
+    health_requests: u64,
     reads: BTreeMap<u64, PendingRead>,
     unsent_reads: VecDeque<u64>,
 }
@@ -144,7 +146,9 @@ impl<H: Hooks> State<H> {
         reply: oneshot::Sender<Outcome>,
     ) -> Result<u64, FrameError> {
         let req = self.next_req;
+        let is_health = op == ReadOp::Impairments;
         let frame = encode_message(&ToNameNode::Read { req, caller, op }, 0)?;
+        self.health_requests += u64::from(is_health);
         self.next_req += 1;
         self.reads.insert(req, PendingRead { frame, reply });
         self.unsent_reads.push_back(req);
@@ -174,7 +178,7 @@ impl<H: Hooks> State<H> {
 
     pub fn traffic(&self) -> Traffic {
         Traffic {
-            questions: self.next_req - 1,
+            questions: self.next_req - 1 - self.health_requests,
             commands: self.commands,
             undecided: (self.queue.len() + self.sent.len()) as u64,
             ..Traffic::default()
