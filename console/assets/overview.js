@@ -114,6 +114,21 @@ function nodePanels(report) {
   ];
 }
 
+/** @param {Report} report */
+function impairmentPanel(report) {
+  /** @type {(rows: Row[]) => HTMLElement} */
+  const nodes = table([
+    ["Node", ({ Role, Node }) => `${Role === "namenode" ? "NameNode" : "DataNode"} ${Node}`],
+    ["State", ({ State }) => badge(State, State === "stalled" ? "bad" : "warn")],
+    ["Cause", (row) => printable(row.Cause)],
+    ["For", (row) => duration(row.Seconds), "numeric"],
+  ]);
+  return panel("Impaired nodes", named("impaired"), (rows) => {
+    report("impaired", rows.length > 0 && `${plural(rows.length, "node")} impaired`);
+    return [nodes(rows)];
+  });
+}
+
 function repairPanel() {
   return panel("Re-replication", named("repair"), (rows) =>
     rows.map(({ Left, Rate, Seconds }) =>
@@ -273,8 +288,10 @@ export function overviewPage({ feed }) {
   };
   const top = chartPanels(report);
   const details = [...viewPanels(report), repairPanel(), ...detailPanels(), ...jobPanels()].map(unlessEmpty);
-  const [partitions, events] = [partitionPanel(report), eventPanel()].map(unlessEmpty);
-  const rest = [partitions, ...nodePanels(report), ...details, releasePanel(report), events];
+  const [partitions, impaired, events] = [partitionPanel(report), impairmentPanel(report), eventPanel()].map(
+    unlessEmpty,
+  );
+  const rest = [partitions, impaired, ...nodePanels(report), ...details, releasePanel(report), events];
   feed.set([...top, ...rest]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),

@@ -43,6 +43,22 @@ groups:
         annotations:
           summary: "DataNode {{ $labels.node }} is dead. Restart it, or run boomfs datanode remove."
 
+      - alert: BoomfsNameNodeImpaired
+        expr: max without (instance) (boomfs_cluster_namenode_impaired) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "NameNode {{ $labels.node }} is {{ $labels.state }}. See boomfs status."
+
+      - alert: BoomfsDataNodeImpaired
+        expr: max without (instance) (boomfs_cluster_datanode_impaired) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "DataNode {{ $labels.node }} is {{ $labels.state }}. See boomfs status."
+
       # A new block also counts as missing until its replicas are reported, hence the second condition.
       - alert: BoomfsMissingBlocks
         expr: >

@@ -10,6 +10,8 @@ tests:
       - { series: 'boomfs_cluster_namenode_up{instance="a",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_datanode_up{instance="a",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_datanode_up{instance="b",node="7"}', values: 1x29 0x29 }
+      - { series: 'boomfs_cluster_namenode_impaired{instance="a",node="7",state="stalled"}', values: 0x29 1x29 }
+      - { series: 'boomfs_cluster_datanode_impaired{instance="a",node="7",state="slow"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 1x29 9x29 }
       - { series: 'boomfs_cluster_data_losses{instance="a"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_under_replicated_blocks{instance="a"}', values: 0x19 5x39 }
@@ -34,6 +36,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, partition: "/p" }
             exp_annotations: { summary: "Partition /p has no leader. Start a majority of its NameNodes." }
+      - alertname: BoomfsNameNodeImpaired
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: warning, node: "7", state: stalled }
+            exp_annotations: { summary: "NameNode 7 is stalled. See boomfs status." }
+      - alertname: BoomfsDataNodeImpaired
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: warning, node: "7", state: slow }
+            exp_annotations: { summary: "DataNode 7 is slow. See boomfs status." }
       - alertname: BoomfsTargetDown
         eval_time: 50m
         exp_alerts:

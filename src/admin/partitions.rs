@@ -4,7 +4,7 @@ use crate::errors::{Tally, Unreachable};
 use crate::options::RemotePath;
 use crate::output;
 use anyhow::{Context, anyhow};
-use boomfs_client::{Client, Partition, Status};
+use boomfs_client::{Client, Impairment, Partition, Status};
 use boomfs_io::Io;
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
@@ -19,11 +19,30 @@ pub fn name(partition: &Partition) -> String {
     output::plain(&partition.name())
 }
 
+/// The nodes that a partition's leader has found stalled, slow or isolated.
+#[derive(Default)]
+pub struct Impaired {
+    pub namenodes: Vec<Impairment>,
+    pub datanodes: Vec<Impairment>,
+}
+
+async fn health(client: &Client) -> Result<(Status, Impaired), boomfs_client::Error> {
+    let (status, [namenodes, datanodes]) = tokio::try_join!(client.status(), client.impairments())?;
+    Ok((
+        status,
+        Impaired {
+            namenodes,
+            datanodes,
+        },
+    ))
+}
+
 /// A partition, a client for it, and its status or why it has none.
 pub struct Report {
     pub partition: Partition,
     pub client: Client,
     pub status: Result<Status, String>,
+    pub impaired: Impaired,
 }
 
 impl Report {
@@ -42,18 +61,22 @@ pub async fn reports(client: &Client) -> anyhow::Result<Vec<Report>> {
     let scope = client.scope().await?;
     if let [(partition, client)] = scope.as_slice() {
         let (partition, client) = (partition.clone(), client.clone());
+        let (status, impaired) = health(&client).await?;
         return Ok(vec![Report {
-            status: Ok(client.status().await?),
+            status: Ok(status),
+            impaired,
             partition,
             client,
         }]);
     }
     let ask = async |(partition, client): (Partition, Client)| {
-        let status = match Io::real().timeout(STATUS_TIMEOUT, client.status()).await {
-            Ok(status) => status.map_err(|why| why.to_string()),
-            Err(_) => Err("no leader answers".to_owned()),
+        let (status, impaired) = match Io::real().timeout(STATUS_TIMEOUT, health(&client)).await {
+            Ok(Ok((status, impaired))) => (Ok(status), impaired),
+            Ok(Err(why)) => (Err(why.to_string()), Impaired::default()),
+            Err(_) => (Err("no leader answers".to_owned()), Impaired::default()),
         };
         Report {
+            impaired,
             partition,
             client,
             status,

@@ -1,12 +1,12 @@
 //! `boomfs status`: nodes, capacity and health.
 
 use crate::admin::jobs::Jobs;
-use crate::admin::partitions::{self, Report};
+use crate::admin::partitions::{self, Impaired, Report};
 use crate::admin::{detached, state, trash_hints};
 use crate::options::ClusterOptions;
 use crate::{connection, discovery, output};
 use anyhow::Context;
-use boomfs_client::{NameNodeStatus, NodeStatus, Status};
+use boomfs_client::{Impairment, NameNodeStatus, NodeId, NodeStatus, Status};
 use serde_json::{Value, json};
 
 #[derive(clap::Args, Debug)]
@@ -27,6 +27,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let reports = partitions::reports(&client).await?;
     let status = total(&reports)?;
     let available = reports.iter().filter(|report| report.status.is_ok());
+    let impaired = &available
+        .clone()
+        .next()
+        .context("no partition is available")?
+        .impaired;
     let jobs = Jobs::read(
         &Vec::from_iter(available.map(|report| &report.client)),
         &status,
@@ -43,7 +48,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let insecure = discovery::is_insecure(&args.cluster)?;
     let verdict = overall(&status, &reports) + &in_trash;
     if args.json {
-        let mut all = as_json(id, &status);
+        let mut all = as_json(id, &status, impaired);
         if let Some(all) = all.as_object_mut() {
             all.insert("healthy".to_owned(), (verdict == "healthy").into());
             all.insert("verdict".to_owned(), verdict.into());
@@ -73,11 +78,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     for report in &reports {
         let name = partitions::name(&report.partition);
         match &report.status {
-            Ok(own) if reports.len() == 1 => output::line(&namenodes(own))?,
+            Ok(own) if reports.len() == 1 => output::line(&namenodes(own, &report.impaired))?,
             Ok(own) => output::line(&format!(
                 "partition {name}: {} inodes\n{}",
                 own.space.inodes,
-                namenodes(own)
+                namenodes(own, &report.impaired)
             ))?,
             Err(why) => output::line(&format!(
                 "partition {name}: {why}; its NameNodes: {}",
@@ -85,7 +90,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             ))?,
         }
     }
-    output::line(&nodes(&status))?;
+    output::line(&nodes(&status, impaired))?;
     for fact in facts(&status).into_iter().chain(jobs.lines()) {
         output::line(&fact)?;
     }
@@ -130,12 +135,20 @@ fn overall(total: &Status, reports: &[Report]) -> String {
         let problems = match &report.status {
             Err(_) => vec!["unavailable".to_owned()],
             // `total` has its NameNodes and DataNodes.
-            Ok(_) if std::mem::take(&mut is_first) => Vec::new(),
+            Ok(_) if std::mem::take(&mut is_first) => {
+                wrong.extend(impairment_warnings("NameNode", &report.impaired.namenodes));
+                wrong.extend(impairment_warnings("DataNode", &report.impaired.datanodes));
+                Vec::new()
+            }
             Ok(own) => {
                 let unseen = live(total).saturating_sub(live(own));
                 let unseen =
                     (unseen > 0).then(|| format!("{unseen} live DataNode(s) do not serve it"));
-                quorum(own).into_iter().chain(unseen).collect()
+                quorum(own)
+                    .into_iter()
+                    .chain(unseen)
+                    .chain(impairment_warnings("NameNode", &report.impaired.namenodes))
+                    .collect()
             }
         };
         let name = partitions::name(&report.partition);
@@ -156,7 +169,7 @@ fn partition_json((report, restored): (&Report, &Option<i64>)) -> Value {
     let mut object = report.json();
     if let (Some(object), Ok(status)) = (object.as_object_mut(), &report.status) {
         object.insert("restoring".to_owned(), restored.is_some().into());
-        let own = as_json(0, status);
+        let own = as_json(0, status, &report.impaired);
         for key in [
             "namenodes",
             "leader",
@@ -238,6 +251,41 @@ fn verdict(status: &Status) -> String {
     }
 }
 
+fn impairment_warnings(role: &str, impaired: &[Impairment]) -> impl Iterator<Item = String> {
+    impaired.iter().map(
+        move |Impairment {
+                  node, state, cause, ..
+              }| match state.as_str() {
+            "isolated" => format!("{role} {node} is isolated from DataNodes: check its {cause}"),
+            _ => format!("{role} {node} is {state}: check its {cause}"),
+        },
+    )
+}
+
+/// The state of a node that responds.
+fn live_state(impaired: &[Impairment], node: NodeId) -> &str {
+    impaired
+        .iter()
+        .find(|one| one.node == node)
+        .map_or("live", |one| &one.state)
+}
+
+fn namenode_state<'a>(node: &NameNodeStatus, impaired: &'a Impaired) -> &'a str {
+    if node.live {
+        live_state(&impaired.namenodes, node.node)
+    } else {
+        "unresponsive"
+    }
+}
+
+fn datanode_state<'a>(node: &NodeStatus, impaired: &'a Impaired) -> &'a str {
+    if node.live {
+        live_state(&impaired.datanodes, node.node)
+    } else {
+        "dead"
+    }
+}
+
 /// A warning about NameNodes that do not respond.
 fn quorum(status: &Status) -> Option<String> {
     let votes = status.namenodes.iter().filter(|n| n.votes);
@@ -280,7 +328,7 @@ fn space_warnings(status: &Status) -> Vec<String> {
     wrong
 }
 
-fn namenodes(status: &Status) -> String {
+fn namenodes(status: &Status, impaired: &Impaired) -> String {
     let mut table = output::table(&["NameNode", "address", "role", "state", "slot", "lag"]);
     for node in &status.namenodes {
         let lag = status.applied_slot.saturating_sub(node.slot);
@@ -288,7 +336,7 @@ fn namenodes(status: &Status) -> String {
             node.node.to_string(),
             output::plain(&node.addr),
             role(status, node).to_owned(),
-            if node.live { "live" } else { "unresponsive" }.to_owned(),
+            namenode_state(node, impaired).to_owned(),
             node.slot.to_string(),
             lag.to_string(),
         ]);
@@ -304,7 +352,7 @@ fn role(status: &Status, node: &NameNodeStatus) -> &'static str {
     }
 }
 
-fn nodes(status: &Status) -> String {
+fn nodes(status: &Status, impaired: &Impaired) -> String {
     let mut table = output::table(&[
         "DataNode", "address", "host", "rack", "state", "capacity", "free", "blocks", "scrubbed",
         "bad",
@@ -315,7 +363,7 @@ fn nodes(status: &Status) -> String {
             output::plain(&node.addr),
             output::plain(&node.site.host),
             output::plain(&node.site.rack),
-            if node.live { "live" } else { "dead" }.to_owned(),
+            datanode_state(node, impaired).to_owned(),
             output::size(node.capacity),
             output::size(node.free),
             node.blocks.to_string(),
@@ -364,7 +412,7 @@ fn facts(status: &Status) -> Vec<String> {
     ]
 }
 
-fn as_json(id: u64, status: &Status) -> Value {
+fn as_json(id: u64, status: &Status, impaired: &Impaired) -> Value {
     let nodes: Vec<Value> = status
         .nodes
         .iter()
@@ -373,6 +421,7 @@ fn as_json(id: u64, status: &Status) -> Value {
                 "node": node.node.0, "addr": node.addr, "host": node.site.host, "rack": node.site.rack,
                 "live": node.live, "capacity": node.capacity, "free": node.free, "blocks": node.blocks,
                 "scrubbed_ns": node.scrubbed_ns, "scrub_percent": node.scrub_percent, "bad": node.bad,
+                "state": datanode_state(node, impaired),
             })
         })
         .collect();
@@ -382,7 +431,7 @@ fn as_json(id: u64, status: &Status) -> Value {
         .map(|node| {
             json!({
                 "node": node.node.0, "addr": node.addr, "role": role(status, node),
-                "votes": node.votes, "live": node.live, "slot": node.slot,
+                "votes": node.votes, "live": node.live, "slot": node.slot, "state": namenode_state(node, impaired),
             })
         })
         .collect();

@@ -2,14 +2,17 @@
 
 use super::{Sample, Snapshot};
 use crate::Cluster;
-use boomfs_client::Status;
+use boomfs_client::{Client, Error, Impairment, NodeId, Status};
 use std::time::Duration;
 
 /// Longer than an election, and well below Prometheus's default scrape timeout of 10 s.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
-    let status = tokio::time::timeout(TIMEOUT, async { cluster.client().await?.status().await });
+    let status = tokio::time::timeout(TIMEOUT, async {
+        let client = cluster.client().await?;
+        health(client).await
+    });
     let status = status.await.ok().and_then(Result::ok);
     let help = "Whether a leader answered during this scrape.";
     add(
@@ -17,9 +20,61 @@ pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
         &[],
         &[("available", status.is_some().into(), help)],
     );
-    if let Some(mut status) = status {
+    if let Some((mut status, impaired)) = status {
         add_partitions(cluster, snapshot, &mut status).await;
         add_status(snapshot, &status);
+        add_impairments(snapshot, &status, &impaired);
+    }
+}
+
+async fn health(client: &Client) -> Result<(Status, [Vec<Impairment>; 2]), Error> {
+    tokio::try_join!(client.status(), client.impairments())
+}
+
+fn add_impairments(
+    snapshot: &mut Snapshot,
+    status: &Status,
+    [namenodes, datanodes]: &[Vec<Impairment>; 2],
+) {
+    let mut add_node =
+        |name, states: &[&str], impaired: &[Impairment], node: NodeId, address: &str| {
+            for state in states {
+                let is_in = impaired
+                    .iter()
+                    .any(|one| one.node == node && one.state == *state);
+                let labels = [
+                    ("node", &*node.to_string()),
+                    ("address", address),
+                    ("state", state),
+                ];
+                add(
+                    snapshot,
+                    &labels,
+                    &[(
+                        name,
+                        is_in.into(),
+                        "Whether the node is live, but in this state.",
+                    )],
+                );
+            }
+        };
+    for node in &status.namenodes {
+        add_node(
+            "namenode_impaired",
+            &["stalled", "slow", "isolated"],
+            namenodes,
+            node.node,
+            &node.addr,
+        );
+    }
+    for node in &status.nodes {
+        add_node(
+            "datanode_impaired",
+            &["stalled", "slow"],
+            datanodes,
+            node.node,
+            &node.addr,
+        );
     }
 }
 
@@ -37,7 +92,7 @@ async fn add_partitions(cluster: &Cluster, snapshot: &mut Snapshot, total: &mut 
     };
     let ask = scope
         .iter()
-        .map(|(_, client)| tokio::time::timeout(TIMEOUT, client.status()));
+        .map(|(_, client)| tokio::time::timeout(TIMEOUT, health(client)));
     for ((partition, _), status) in scope.iter().zip(futures_util::future::join_all(ask).await) {
         let (status, name) = (status.ok().and_then(Result::ok), partition.name());
         let labels = [("partition", name.as_str())];
@@ -50,7 +105,9 @@ async fn add_partitions(cluster: &Cluster, snapshot: &mut Snapshot, total: &mut 
                 "Whether the partition's leader answered.",
             )],
         );
-        let Some(status) = status else { continue };
+        let Some((status, [impaired, _])) = status else {
+            continue;
+        };
         let down = status.namenodes.iter().filter(|node| !node.live).count() as u64;
         add(
             snapshot,
@@ -65,6 +122,11 @@ async fn add_partitions(cluster: &Cluster, snapshot: &mut Snapshot, total: &mut 
                     "partition_namenodes_down",
                     down,
                     "NameNodes of the partition that do not answer its leader.",
+                ),
+                (
+                    "partition_namenodes_impaired",
+                    impaired.len() as u64,
+                    "NameNodes of the partition that are stalled, slow or isolated.",
                 ),
             ],
         );
