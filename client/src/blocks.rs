@@ -9,6 +9,7 @@ pub mod chunks;
 pub mod connection;
 pub mod fetch;
 mod health;
+mod hedging;
 pub mod layer;
 pub mod layout;
 pub mod pipeline;

@@ -192,12 +192,16 @@ pub const RECLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 pub const RECLAIM_ANSWER_TTL: Duration = Duration::from_millis(250);
 /// How long a DataNode may be silent during a read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(5);
+/// The least time before a read is repeated on another replica, and the interval at which that is considered.
+pub const HEDGE_DELAY: Duration = Duration::from_millis(50);
+/// After this time a read may be repeated even if its DataNode is busy, or without budget if that is silent.
+pub const HEDGE_OVERDUE: Duration = Duration::from_secs(1);
 /// A write that waits this long makes the client ask the leader for impaired DataNodes.
 pub const SLOW_WRITE: Duration = Duration::from_millis(200);
 /// How long the answer is used.
 pub const HEALTH_AGE: Duration = Duration::from_secs(5);
-/// How long a failed DataNode is tried last for reads.
-pub const DEMOTION: Duration = Duration::from_secs(10);
+/// How long a DataNode that has failed, or was much slower than another, is tried last for reads.
+pub const DEMOTION: Duration = Duration::from_secs(30);
 /// How long reads do without a feature that has failed with a DataNode.
 pub const FEATURE_RETRY: Duration = Duration::from_secs(10);
 /// How long a DataNode that timed out is excluded from writes. Equals [`CALL_DEADLINE`], so no call waits for it twice.

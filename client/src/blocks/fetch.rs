@@ -1,9 +1,10 @@
 //! Reads byte ranges from replicas.
 //!
-//! Every chunk is verified. If a replica fails, the next one is tried. If all fail, the block is located again, until
-//! the deadline.
+//! Every chunk is verified. If a replica fails or is slow, the next one is tried. If all fail, the block is located
+//! again, until the deadline.
 
 use crate::blocks::chunks::ChunkRead;
+use crate::blocks::connection::NodeError;
 use crate::blocks::layout::{Layout, Locations};
 use crate::blocks::pool::Pool;
 use crate::blocks::replica::read_replica;
@@ -14,6 +15,7 @@ use crate::metadata::layer::Metadata;
 use crate::retry::{Backoff, Deadline};
 use boomfs_wire::{LocatedBlock, MAX_READ, NodeAddr, errno};
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -64,6 +66,15 @@ struct NoReplica {
     cut_short: bool,
     /// The block access token has expired.
     expired: bool,
+}
+
+/// A read of one replica in progress.
+#[derive(Clone, Copy)]
+struct Started<'a> {
+    node: &'a NodeAddr,
+    at_ns: u64,
+    /// The bytes that the DataNode had sent to this client by then.
+    received: u64,
 }
 
 impl Fetch<'_> {
@@ -225,22 +236,42 @@ impl Fetch<'_> {
                 .reasons
                 .push(format!("block {} has no live replica", block.block));
         }
-        for node in self.nearest_first(&block.nodes) {
-            let Some(left) = self.deadline.left(&self.meta.io) else {
-                failed.cut_short = true;
-                failed.all_answered = false;
+        let io = &self.meta.io;
+        let mut untried = self.nearest_first(&block.nodes).into_iter().peekable();
+        let (mut reads, mut running) = (FuturesUnordered::new(), Vec::new());
+        loop {
+            let is_due =
+                |next: &&NodeAddr| running.last().is_none_or(|last| self.hedges(last, next));
+            if let Some(node) = untried.next_if(is_due) {
+                if let Some(left) = self.deadline.left(io) {
+                    let started = Started {
+                        node,
+                        at_ns: io.mono_ns(),
+                        received: self.pool.meter(&node.addr).received(),
+                    };
+                    running.push(started);
+                    reads.push(self.one_replica(
+                        started,
+                        block,
+                        offset..offset + len,
+                        left.min(limits::READ_DEADLINE),
+                    ));
+                } else {
+                    (failed.cut_short, failed.all_answered) = (true, false);
+                }
+            }
+            let Ok(next) = io.timeout(limits::HEDGE_DELAY, reads.next()).await else {
+                continue;
+            };
+            let Some((started @ Started { node, .. }, read)) = next else {
                 break;
             };
-            let within = left.min(limits::READ_DEADLINE);
-            let want = offset..offset + len;
-            let read = match self.chunks {
-                Some(chunks) => {
-                    Box::pin(chunks.replica(self.pool, node, block, want, within)).await
-                }
-                None => read_replica(self.pool, node, block, want, within).await,
-            };
+            running.retain(|other| other.node != node);
             match read {
-                Ok((bytes, _)) if bytes.len() as u64 == len => return Ok(bytes),
+                Ok((bytes, _)) if bytes.len() as u64 == len => {
+                    self.note_fastest(started, &running);
+                    return Ok(bytes);
+                }
                 Ok((bytes, length)) => failed.reasons.push(format!(
                     "DataNode {} at {} returned {} of {len} bytes at offset {offset} of block {} (length {length})",
                     node.node,
@@ -259,6 +290,59 @@ impl Fetch<'_> {
             }
         }
         Err(failed)
+    }
+
+    async fn one_replica<'n>(
+        &self,
+        started: Started<'n>,
+        block: &LocatedBlock,
+        want: Range<u64>,
+        within: Duration,
+    ) -> (Started<'n>, Result<(Bytes, u64), NodeError>) {
+        let read = match self.chunks {
+            Some(chunks) => {
+                Box::pin(chunks.replica(self.pool, started.node, block, want, within)).await
+            }
+            None => read_replica(self.pool, started.node, block, want, within).await,
+        };
+        (started, read)
+    }
+
+    /// Whether to repeat a read on the next replica now.
+    fn hedges(&self, read: &Started, next: &NodeAddr) -> bool {
+        let pool = self.pool;
+        let waited = Duration::from_nanos(pool.io.mono_ns() - read.at_ns);
+        let is_suspect =
+            |node: &NodeAddr| pool.is_demoted(&node.addr) || pool.health.is_impaired(node.node);
+        if waited >= limits::HEDGE_OVERDUE {
+            pool.health.note_wait();
+        }
+        let delivered = pool.meter(&read.node.addr).received() - read.received;
+        // Another read has found the DataNode slow since this one began.
+        let has_better = is_suspect(read.node) && !is_suspect(next);
+        !pool.had_shortage() && (has_better || pool.hedging.lock().admit(waited, delivered))
+    }
+
+    /// Demotes the DataNodes that have sent much less than the one that has finished, although they began earlier.
+    fn note_fastest(&self, fastest: Started, others: &[Started]) {
+        let (pool, now_ns) = (self.pool, self.pool.io.mono_ns());
+        pool.hedging
+            .lock()
+            .note_read(Duration::from_nanos(now_ns - fastest.at_ns));
+        let rate = |read: &Started| {
+            (pool.meter(&read.node.addr).received() - read.received) as f64
+                / (now_ns - read.at_ns + 1) as f64
+        };
+        for other in others {
+            if other.at_ns < fastest.at_ns
+                && 4.0 * rate(other) < rate(&fastest)
+                && !pool.is_demoted(&other.node.addr)
+            {
+                pool.demote(&other.node.addr);
+                pool.hedging.lock().refund();
+                pool.health.note_wait();
+            }
+        }
     }
 
     /// Orders replicas: local ones first, impaired and recently failed ones last, otherwise shuffled per reader.

@@ -3,6 +3,7 @@
 use crate::blocks::budget::Budgets;
 use crate::blocks::connection::{Counters, DataConn, NodeError};
 use crate::blocks::health::Health;
+use crate::blocks::hedging::Hedging;
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
@@ -28,6 +29,7 @@ pub struct Pool {
     /// Callers hold a permit from one of these while they use a connection.
     pub budgets: Budgets,
     pub health: Health,
+    pub hedging: Mutex<Hedging>,
     /// The traffic with each DataNode that has been used.
     meters: Mutex<HashMap<String, Meter>>,
     /// Until when a recent shortage keeps pipelines from being cached.
@@ -52,6 +54,7 @@ impl Pool {
         Pool {
             budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
             meters: Mutex::default(),
+            hedging: Mutex::default(),
             health: Health::new(io.clone()),
             short_until_ns: AtomicU64::new(0),
             io,
