@@ -18,6 +18,11 @@ pub const PING_AFTER: Duration = Duration::from_millis(100);
 pub const SUSPECT_AFTER: Duration = Duration::from_millis(200);
 /// How often the client checks whether a suspected leader has responded.
 pub const SUSPECT_POLL: Duration = Duration::from_millis(50);
+/// How long followers must have named a leader that does not answer before the client connects through one of them.
+/// A leader that has failed is replaced sooner.
+pub const RELAY_AFTER: Duration = Duration::from_secs(1);
+/// How often a relayed session tries to reach the leader directly.
+pub const DIRECT_RETRY: Duration = Duration::from_secs(30);
 /// After this much silence the connection is dropped.
 pub const SILENCE_LIMIT: Duration = Duration::from_secs(8);
 /// Minimum interval between warnings about a NameNode of another cluster.

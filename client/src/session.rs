@@ -12,6 +12,7 @@ mod handshake;
 pub mod hooks;
 pub mod layer;
 mod liveness;
+mod relay;
 mod renewals;
 mod sender;
 pub mod state;

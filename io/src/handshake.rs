@@ -5,7 +5,7 @@ use crate::trust::{Fingerprint, Keys, Principal, server_name};
 use rustls::{AlertDescription, CertificateError};
 use std::sync::Arc;
 use std::{fmt, io};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 /// The first byte of a TLS ClientHello. No boomfs frame starts with it.
@@ -53,18 +53,35 @@ fn peer_auth<T>(stream: &TlsStream<T>) -> PeerAuth {
     }
 }
 
+async fn connect_tls<T: AsyncRead + AsyncWrite + Unpin>(
+    transport: T,
+    keys: &Keys,
+    part: &str,
+) -> io::Result<(PeerAuth, Box<TlsStream<T>>)> {
+    let connector = TlsConnector::from(Arc::clone(&keys.held().client));
+    let tls = connector.connect(server_name(part)?, transport).await;
+    let tls = TlsStream::from(tls.map_err(explain_failure)?);
+    Ok((peer_auth(&tls), Box::new(tls)))
+}
+
 /// The client side. The server must have the role `part`.
-pub(crate) async fn connect(stream: Stream, keys: &Keys, part: &str) -> io::Result<Stream> {
-    let keys = keys.held();
+pub(crate) async fn connect(
+    stream: Stream,
+    keys: &Keys,
+    part: &str,
+    is_simulated: bool,
+) -> io::Result<Stream> {
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
-            let connector = TlsConnector::from(Arc::clone(&keys.client));
-            let tls = connector.connect(server_name(part)?, tcp).await;
-            let tls = TlsStream::from(tls.map_err(explain_failure)?);
-            let peer_auth = peer_auth(&tls);
-            Ok(Stream::new(StreamInner::Tls(Box::new(tls)), peer_auth))
+            let (peer_auth, tls) = connect_tls(tcp, keys, part).await?;
+            Ok(Stream::new(StreamInner::Tls(tls), peer_auth))
         }
-        sim @ StreamInner::Sim(_) => {
+        StreamInner::Tunnel(pipe) if !is_simulated => {
+            let (peer_auth, tls) = connect_tls(pipe, keys, part).await?;
+            Ok(Stream::new(StreamInner::Tunnel(tls), peer_auth))
+        }
+        sim @ (StreamInner::Sim(_) | StreamInner::Tunnel(_)) => {
+            let keys = keys.held();
             let mut stream = Stream::new(sim, PeerAuth::Anybody);
             let (authority, theirs) = receive_identity(&mut stream).await?;
             let mine = keys.badges.iter().find(|(known, _)| *known == authority);
@@ -116,6 +133,7 @@ pub(crate) async fn accept(stream: Stream, keys: &Keys) -> io::Result<Stream> {
             Ok(Stream::new(stream.into_inner(), peer_auth))
         }
         other @ StreamInner::Tls(_) => Ok(Stream::new(other, PeerAuth::Anybody)),
+        StreamInner::Tunnel(_) => Err(io::ErrorKind::Unsupported.into()),
     }
 }
 

@@ -97,6 +97,8 @@ pub(crate) enum StreamInner {
     Real(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Sim(sim::SimStream),
+    /// The bytes pass through another connection.
+    Tunnel(Box<dyn Duplex>),
 }
 
 impl Stream {
@@ -150,7 +152,7 @@ impl Stream {
                 let mut byte = [0];
                 Ok((s.peek(&mut byte).await? > 0).then_some(byte[0]))
             }
-            StreamInner::Tls(_) => Err(io::ErrorKind::Unsupported.into()),
+            StreamInner::Tls(_) | StreamInner::Tunnel(_) => Err(io::ErrorKind::Unsupported.into()),
             StreamInner::Sim(s) => s.read_half().peek().await,
         }
     }
@@ -183,6 +185,7 @@ impl Stream {
         let (reader, writer) = match self.inner {
             StreamInner::Real(s) => boxed(s.into_split()),
             StreamInner::Tls(s) => boxed(tokio::io::split(s)),
+            StreamInner::Tunnel(s) => boxed(tokio::io::split(s)),
             StreamInner::Sim(s) => boxed(s.into_split()),
         };
         (
@@ -205,7 +208,7 @@ impl Stream {
         let tcp = match &self.inner {
             StreamInner::Real(s) => s,
             StreamInner::Tls(s) => s.get_ref().0,
-            StreamInner::Sim(_) => return Ok(()),
+            StreamInner::Sim(_) | StreamInner::Tunnel(_) => return Ok(()),
         };
         Ok(rustix::net::sockopt::set_tcp_user_timeout(tcp, ms)?)
     }
@@ -230,6 +233,7 @@ impl Stream {
             StreamInner::Real(s) => s,
             StreamInner::Tls(s) => s.get_ref().0,
             StreamInner::Sim(s) => return s.peer_addr(),
+            StreamInner::Tunnel(_) => return String::new(),
         };
         tcp.peer_addr().map(|a| a.to_string()).unwrap_or_default()
     }
@@ -251,6 +255,9 @@ pub struct WriteHalf {
 
 pub(crate) trait Reads: AsyncRead + Debug + Send + Sync + Unpin {}
 impl<T: AsyncRead + Debug + Send + Sync + Unpin> Reads for T {}
+
+pub(crate) trait Duplex: Reads + Writes {}
+impl<T: Reads + Writes> Duplex for T {}
 
 pub(crate) trait Writes: AsyncWrite + Debug + Send + Sync + Unpin {}
 impl<T: AsyncWrite + Debug + Send + Sync + Unpin> Writes for T {}
@@ -283,6 +290,7 @@ impl StreamInner {
         Pin::<&mut dyn Reads>::new(match self {
             StreamInner::Real(s) => s,
             StreamInner::Tls(s) => s,
+            StreamInner::Tunnel(s) => s,
             StreamInner::Sim(s) => s.read_half(),
         })
     }
@@ -291,6 +299,7 @@ impl StreamInner {
         Pin::<&mut dyn Writes>::new(match self {
             StreamInner::Real(s) => s,
             StreamInner::Tls(s) => s,
+            StreamInner::Tunnel(s) => s,
             StreamInner::Sim(s) => s.write_half(),
         })
     }

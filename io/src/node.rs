@@ -1,7 +1,7 @@
 //! The handle through which a node reaches its real or simulated machine.
 
 use crate::file::{DirItem, File, LockGuard, Open, Space};
-use crate::net::{Listener, Stream};
+use crate::net::{Listener, PeerAuth, Stream, StreamInner};
 use crate::shortage::{self, RETRY_PAUSE, is_full, is_shortage};
 use crate::task::boxed;
 use crate::task_thread::TaskThread;
@@ -260,17 +260,42 @@ impl Io {
                 .timeout(deadline, connecting)
                 .await??
                 .buffered_like_tls();
-            match &self.keys {
-                Some(keys) => {
-                    self.timeout(deadline, handshake::connect(stream, keys, role))
-                        .await?
-                }
-                None => Ok(stream),
-            }
+            self.authenticate(stream, role, deadline).await
         };
         connected
             .await
             .map_err(|e| shortage::describe(format!("cannot connect to {addr}"), e))
+    }
+
+    /// Like [`Io::connect`], over a pipe whose other end the caller relays to the server.
+    ///
+    /// # Errors
+    /// As [`Io::connect`].
+    pub async fn connect_through(
+        &self,
+        pipe: tokio::io::DuplexStream,
+        role: &str,
+        deadline: Duration,
+    ) -> io::Result<Stream> {
+        let stream = Stream::new(StreamInner::Tunnel(Box::new(pipe)), PeerAuth::Anybody);
+        self.authenticate(stream, role, deadline).await
+    }
+
+    async fn authenticate(
+        &self,
+        stream: Stream,
+        role: &str,
+        deadline: Duration,
+    ) -> io::Result<Stream> {
+        let Some(keys) = &self.keys else {
+            return Ok(stream);
+        };
+        let is_simulated = matches!(self.inner, Inner::Sim(_));
+        self.timeout(
+            deadline,
+            boxed(handshake::connect(stream, keys, role, is_simulated)),
+        )
+        .await?
     }
 
     /// Runs the server side of the handshake on an accepted stream. [`Stream::met`] then identifies the peer.

@@ -4,9 +4,11 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::retry::{Backoff, Deadline};
 use crate::session::handshake::{Connection, Handshake, handshake};
+use crate::session::relay::relayed_handshake;
 use boomfs_io::Io;
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromNameNode, Peer, ToNameNode, errno};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const WHAT: &str = "back up the metadata";
@@ -66,11 +68,20 @@ async fn find_leader(io: &Io, config: &Config) -> Result<Connection, Error> {
         cluster: None,
         peer: Peer::Observer { stale: false },
     };
+    let mut unreachable = BTreeSet::new();
     let (deadline, mut backoff) = (Deadline::after(io, config.deadline), Backoff::new());
     loop {
         let (mut addrs, mut reasons) = (config.namenodes.clone(), Vec::new());
         while let Some(addr) = addrs.get(reasons.len()).cloned() {
-            let why = match handshake(io, &addr, hello, || ()).await {
+            let mut reply = handshake(io, &addr, hello, || ()).await;
+            if matches!(&reply, Handshake::NotLeader(Some(leader)) if unreachable.contains(leader))
+            {
+                reply = relayed_handshake(io, &addr, hello).await;
+            }
+            if matches!(reply, Handshake::Unreachable(_)) {
+                unreachable.insert(addr.clone());
+            }
+            let why = match reply {
                 Handshake::Welcome(connection) => return Ok(*connection),
                 Handshake::NotLeader(leader) => {
                     addrs.extend(leader.filter(|leader| !addrs.contains(leader)));

@@ -1,4 +1,5 @@
-//! Leader discovery: polls all known NameNodes in parallel and follows their redirects.
+//! Leader discovery: polls all known NameNodes in parallel and follows their redirects. If the leader that a follower
+//! names does not answer, the client also tries to reach it through that follower.
 //!
 //! **Invariant:** at most one handshake for the session is in flight. A NameNode replies on the session's newest
 //! connection, and two addresses may reach the same NameNode. The client therefore probes as an observer first, then
@@ -9,6 +10,7 @@ use crate::retry::{Backoff, nanos};
 use crate::session::handshake::{Connection, Handshake, handshake};
 use crate::session::hooks::Hooks;
 use crate::session::layer::{Phase, Session};
+use crate::session::relay::relayed_handshake;
 use boomfs_wire::{Failure, OTHER_CLUSTER, Peer, SessionId, ToNameNode, errno};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,10 +42,15 @@ struct Candidate {
     /// When the last attempt ended.
     ended_ns: u64,
     last: LastReply,
+    /// The leader that it names, and since when.
+    redirect: Option<(String, u64)>,
+    /// A relayed probe through it is in flight.
+    is_relaying: bool,
 }
 
 /// The session's handshake in flight.
 struct Attaching {
+    is_relayed: bool,
     addr: String,
     ballot: u64,
     number: u64,
@@ -56,8 +63,30 @@ enum Purpose {
     Probe,
     /// Attach without a probe.
     Attach,
-    /// Attach after a successful probe, with the number of this attempt.
-    AttachToLeader(u64),
+    /// Like `Probe`, through a follower. That is still polled meanwhile, because it may become the leader.
+    RelayedProbe,
+    /// Attach after a successful probe, by the same route. `number` identifies this attempt.
+    AttachToLeader { number: u64, is_relayed: bool },
+}
+
+impl Purpose {
+    fn is_relayed(self) -> bool {
+        matches!(
+            self,
+            Purpose::RelayedProbe
+                | Purpose::AttachToLeader {
+                    is_relayed: true,
+                    ..
+                }
+        )
+    }
+}
+
+/// The end of a search.
+pub enum Found {
+    Leader(Box<Connection>),
+    /// The current leader answers through a follower, so the connection to it is broken.
+    Detour,
 }
 
 struct AttemptResult {
@@ -114,6 +143,8 @@ impl<H: Hooks> Discovery<H> {
                 wake: Arc::new(Notify::new()),
                 ended_ns: 0,
                 last: LastReply::NotYet,
+                redirect: None,
+                is_relaying: false,
             },
         );
         true
@@ -142,13 +173,13 @@ impl<H: Hooks> Discovery<H> {
                     () = session.io.sleep(wait) => {}
                 }
             }
-            let reply = handshake(
-                &session.io,
-                &addr,
-                || session.hello(purpose != Purpose::Probe),
-                || session.note_error(&addr, "connected, but no handshake reply yet"),
-            )
-            .await;
+            let hello =
+                || session.hello(!matches!(purpose, Purpose::Probe | Purpose::RelayedProbe));
+            let connected = || session.note_error(&addr, "connected, but no handshake reply yet");
+            let reply = match purpose.is_relayed() {
+                true => Box::pin(relayed_handshake(&session.io, &addr, hello)).await,
+                false => handshake(&session.io, &addr, hello, connected).await,
+            };
             AttemptResult {
                 addr,
                 purpose,
@@ -158,7 +189,7 @@ impl<H: Hooks> Discovery<H> {
     }
 
     /// Waits for a connection to the leader. Safe to cancel. Fails if the session has expired.
-    pub async fn found(&mut self) -> Result<Connection, Failure> {
+    pub async fn found(&mut self) -> Result<Found, Failure> {
         loop {
             match self.tries.join_next().await {
                 Some(Ok(tried)) => {
@@ -173,13 +204,16 @@ impl<H: Hooks> Discovery<H> {
         }
     }
 
-    fn take(&mut self, tried: AttemptResult) -> Option<Result<Connection, Failure>> {
+    fn take(&mut self, tried: AttemptResult) -> Option<Result<Found, Failure>> {
         let AttemptResult {
             addr,
             purpose,
             reply,
         } = tried;
-        if let Purpose::AttachToLeader(number) = purpose {
+        if purpose == Purpose::RelayedProbe {
+            return self.take_relayed(&addr, reply).map(Ok);
+        }
+        if let Purpose::AttachToLeader { number, .. } = purpose {
             if self.attaching.as_ref().map(|e| e.number) != Some(number) {
                 // Superseded by a later attempt.
                 return None;
@@ -199,7 +233,9 @@ impl<H: Hooks> Discovery<H> {
                 let why = "claims to be the leader, but has been superseded";
                 (LastReply::NotLeader, why.to_owned())
             }
-            Handshake::Welcome(connection) if attached => return Some(Ok(*connection)),
+            Handshake::Welcome(connection) if attached => {
+                return Some(Ok(Found::Leader(connection)));
+            }
             Handshake::Welcome(connection) => {
                 self.attach(&connection);
                 return None;
@@ -223,6 +259,7 @@ impl<H: Hooks> Discovery<H> {
                 };
                 if let Some(leader) = leader {
                     self.follow(&leader);
+                    self.consider_relay(&addr, leader);
                 }
                 (LastReply::NotLeader, why)
             }
@@ -230,6 +267,9 @@ impl<H: Hooks> Discovery<H> {
         };
         tracing::debug!(namenode = addr, "no connection: {why}");
         self.session.note_error(&addr, &why);
+        if purpose.is_relayed() {
+            return None;
+        }
         let now_ns = self.session.io.mono_ns();
         let candidate = self.candidates.get_mut(&addr)?;
         candidate.last = last;
@@ -243,6 +283,44 @@ impl<H: Hooks> Discovery<H> {
         }
         if let Some(failure) = self.permanent_refusal() {
             self.session.refuse(failure);
+        }
+        None
+    }
+
+    /// Probes the leader through a follower that has named it for a while, unless it has answered itself.
+    fn consider_relay(&mut self, follower: &str, leader: String) {
+        let now_ns = self.session.io.mono_ns();
+        let has_answered = |leader: &Candidate| {
+            leader.last != LastReply::Unreachable
+                && now_ns.saturating_sub(leader.ended_ns) < nanos(limits::RELAY_AFTER)
+        };
+        let has_answered = self.candidates.get(&leader).is_some_and(has_answered);
+        let Some(candidate) = self.candidates.get_mut(follower) else {
+            return;
+        };
+        candidate.redirect.take_if(|(named, _)| *named != leader);
+        let (_, since_ns) = candidate.redirect.get_or_insert((leader, now_ns));
+        let is_due = now_ns - *since_ns >= nanos(limits::RELAY_AFTER);
+        if is_due && !has_answered && self.attaching.is_none() && !candidate.is_relaying {
+            (*since_ns, candidate.is_relaying) = (now_ns, true);
+            self.spawn(follower, Duration::ZERO, Purpose::RelayedProbe);
+        }
+    }
+
+    fn take_relayed(&mut self, follower: &str, reply: Handshake) -> Option<Found> {
+        self.candidates.get_mut(follower)?.is_relaying = false;
+        let Handshake::Welcome(connection) = reply else {
+            return None;
+        };
+        if self
+            .current_leader
+            .as_ref()
+            .is_some_and(|current| current.ballot == connection.ballot)
+        {
+            return Some(Found::Detour);
+        }
+        if !self.is_superseded(&connection) {
+            self.attach(&connection);
         }
         None
     }
@@ -264,13 +342,19 @@ impl<H: Hooks> Discovery<H> {
     fn attach(&mut self, asked: &Connection) {
         if let Some(given_up) = self.attaching.take() {
             given_up.task.abort();
-            let wait = limits::BACKOFF_MIN;
-            self.retry(&given_up.addr, wait);
+            if !given_up.is_relayed {
+                self.retry(&given_up.addr, limits::BACKOFF_MIN);
+            }
         }
         self.attached += 1;
-        let number = self.attached;
-        let task = self.spawn(&asked.addr, Duration::ZERO, Purpose::AttachToLeader(number));
+        let (number, is_relayed) = (self.attached, asked.is_relayed);
+        let task = self.spawn(
+            &asked.addr,
+            Duration::ZERO,
+            Purpose::AttachToLeader { number, is_relayed },
+        );
         self.attaching = task.map(|task| Attaching {
+            is_relayed,
             addr: asked.addr.clone(),
             ballot: asked.ballot,
             number,
@@ -356,6 +440,21 @@ impl<H: Hooks> Session<H> {
         ToNameNode::Hello {
             cluster: state.cluster,
             peer,
+        }
+    }
+
+    /// Completes once the leader answers without a relay.
+    pub(super) async fn until_leader_is_reachable(&self) {
+        loop {
+            self.io.sleep(limits::DIRECT_RETRY).await;
+            let known = self.state().addresses.candidates();
+            for addr in known {
+                if let Handshake::Welcome(_) =
+                    handshake(&self.io, &addr, || self.hello(false), || ()).await
+                {
+                    return;
+                }
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::limits;
 use crate::retry::{Backoff, Deadline, nanos};
-use crate::session::discovery::{CurrentLeader, Discovery};
+use crate::session::discovery::{CurrentLeader, Discovery, Found};
 use crate::session::handshake::Connection;
 use crate::session::hooks::Hooks;
 use crate::session::layer::{Phase, Session, stopped};
@@ -112,11 +112,12 @@ impl<H: Hooks> Session<H> {
         let mut next = None;
         loop {
             let found = match next.take() {
-                Some(connection) => Ok(connection),
+                Some(connection) => Ok(Found::Leader(Box::new(connection))),
                 None => Discovery::start(self, None).found().await,
             };
             let connection = match found {
-                Ok(connection) => connection,
+                Ok(Found::Leader(connection)) => *connection,
+                Ok(Found::Detour) => continue,
                 Err(failure) => {
                     self.lose_session(&failure);
                     backoff.wait(&self.io).await;
@@ -152,6 +153,12 @@ impl<H: Hooks> Session<H> {
         state.addresses.connected = Some(connection.addr.clone());
         drop(state);
         tracing::debug!(namenode = connection.addr, "connected");
+        if connection.is_relayed {
+            tracing::warn!(
+                "the leader is unreachable; connected through the NameNode at {}",
+                connection.addr
+            );
+        }
         self.phase.set(Phase::Connected);
     }
 
@@ -206,8 +213,12 @@ impl<H: Hooks> Session<H> {
             reader,
             writer,
             ballot,
+            is_relayed,
             ..
         } = connection;
+        // A new connection would restart an observer's query.
+        let prefers_direct = is_relayed && !self.observer;
+        let mut direct = Box::pin(self.until_leader_is_reachable());
         let current_leader = CurrentLeader { addr, ballot };
         let heard = Arc::new(AtomicU64::new(self.io.mono_ns()));
         let (gone, mut ended) = oneshot::channel();
@@ -218,10 +229,11 @@ impl<H: Hooks> Session<H> {
         }));
         // An observer that accepts stale answers is meant to stay with the NameNodes that it was given.
         let must_watch = !(self.observer && self.config.stale);
-        *self.sender.lock() = Some(Sender::new(writer, must_watch, heard));
+        *self.sender.lock() = Some(Sender::new(writer, must_watch, Arc::clone(&heard)));
         let _installed = Installed(&self.sender);
         let mut discovery: Option<Discovery<H>> = None;
         loop {
+            let heard_ns = heard.load(Ordering::Relaxed);
             let next = poll_fn(|cx| Poll::Ready(self.send_as_task(cx))).await;
             let (until_ns, is_blocked) = match next {
                 (Next::Wait(until_ns), is_blocked) => {
@@ -240,10 +252,14 @@ impl<H: Hooks> Session<H> {
             tokio::select! {
                 biased;
                 end = &mut ended => return end.unwrap_or(End::Stopped),
-                found = found(&mut discovery) => return match found {
-                    Ok(connection) => End::Moved(Box::new(connection)),
-                    Err(failure) => End::Refused(failure),
+                found = found(&mut discovery) => match found {
+                    Ok(Found::Leader(connection)) => return End::Moved(connection),
+                    // The leader was only slow.
+                    Ok(Found::Detour) if heard.load(Ordering::Relaxed) != heard_ns => discovery = None,
+                    Ok(Found::Detour) => return End::Broken("it answers only through a follower".to_owned()),
+                    Err(failure) => return End::Refused(failure),
                 },
+                () = &mut direct, if prefers_direct => return End::Broken("the leader is reachable again".to_owned()),
                 () = next_wakeup(), if is_blocked => {}
                 () = self.work.notified(), if !is_blocked => {}
                 () = self.io.sleep(pause) => {}
@@ -320,7 +336,7 @@ impl<H: Hooks> Session<H> {
     }
 }
 
-async fn found<H: Hooks>(discovery: &mut Option<Discovery<H>>) -> Result<Connection, Failure> {
+async fn found<H: Hooks>(discovery: &mut Option<Discovery<H>>) -> Result<Found, Failure> {
     match discovery {
         Some(discovery) => discovery.found().await,
         None => std::future::pending().await,

@@ -1,7 +1,7 @@
 //! Connecting to one NameNode and exchanging `Hello` and `Welcome`.
 
 use crate::limits;
-use boomfs_io::{Io, ReadHalf, WriteHalf};
+use boomfs_io::{Io, ReadHalf, Stream, WriteHalf};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{
     ClusterId, Failure, FromNameNode, OTHER_CLUSTER, SessionId, ToNameNode, errno, role,
@@ -13,6 +13,8 @@ use tokio::io::BufReader;
 #[derive(Debug)]
 pub struct Connection {
     pub addr: String,
+    /// `addr` is a follower, which relays to the leader.
+    pub is_relayed: bool,
     pub reader: BufReader<ReadHalf>,
     pub writer: WriteHalf,
     pub cluster: ClusterId,
@@ -50,9 +52,13 @@ pub async fn handshake(
         Err(e) => return Handshake::Unreachable(e.to_string()),
     };
     connected();
+    greet(io, stream, addr, hello()).await
+}
+
+/// Performs the handshake on an authenticated stream.
+pub async fn greet(io: &Io, stream: Stream, addr: &str, hello: ToNameNode) -> Handshake {
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::with_capacity(64 << 10, reader);
-    let hello = hello();
     let exchange = async {
         write_message(&mut writer, &hello, &[]).await?;
         read_message::<FromNameNode, _>(&mut reader).await
@@ -71,6 +77,7 @@ pub async fn handshake(
             ..
         })) => Handshake::Welcome(Box::new(Connection {
             addr: addr.to_owned(),
+            is_relayed: false,
             reader,
             writer,
             cluster,

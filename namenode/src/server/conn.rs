@@ -57,7 +57,9 @@ impl Item {
                 }
                 FromNameNode::QueryPage { page, .. } => page.cost() as usize,
                 FromNameNode::State { rows, .. } => MESSAGE_SIZE + rows.0.len(),
-                FromNameNode::Backup { bytes } => MESSAGE_SIZE + bytes.0.len(),
+                FromNameNode::Backup { bytes } | FromNameNode::Relayed { bytes } => {
+                    MESSAGE_SIZE + bytes.0.len()
+                }
                 _ => MESSAGE_SIZE,
             },
             Item::Close => 0,

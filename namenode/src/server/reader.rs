@@ -6,6 +6,7 @@ mod error;
 mod load;
 mod namenode;
 mod query;
+mod relay;
 mod unknown;
 
 pub use error::Disconnect;
@@ -554,6 +555,7 @@ impl Reader {
         while let Some(message) = self.next(OBSERVER_DEADLINE, ended).await? {
             match message {
                 ToNameNode::Backup { key } => self.backup(key).await?,
+                ToNameNode::Relay { bytes } => return Box::pin(self.relay(bytes, ended)).await,
                 other => self.read_message(other, "observer").await?,
             }
         }

@@ -273,6 +273,12 @@ pub enum ToNameNode {
         /// The block and target of each.
         copies: Vec<(BlockId, NodeId)>,
     },
+    /// Bytes for the leader, from an observer that can reach only this follower. The first such message opens a
+    /// connection, in which the sender authenticates as on any other. From then on, it may send no other message.
+    Relay {
+        /// The next bytes.
+        bytes: Blob,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -488,6 +494,11 @@ pub enum FromNameNode {
     MeasureLink {
         /// The DataNodes to exchange data with.
         peers: Vec<NodeAddr>,
+    },
+    /// Bytes from the leader, after [`ToNameNode::Relay`].
+    Relayed {
+        /// The next bytes.
+        bytes: Blob,
     },
 }
 
