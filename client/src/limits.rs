@@ -261,6 +261,8 @@ pub const LAYOUT_BLOCKS: u64 = 16;
 pub const WINDOW: u64 = 1 << 20;
 /// Readahead windows in flight per reader.
 pub const WINDOWS_AHEAD: u64 = 4;
+/// A fetch that takes less may consist of latency alone, so it does not show that the link is slow.
+pub const QUICK_FETCH: Duration = Duration::from_millis(200);
 /// Bytes of readahead of all readers of a client.
 pub const READAHEAD_BYTES: usize = 128 << 20;
 /// The largest file that is prefetched, in bytes.

@@ -40,7 +40,10 @@ struct Reader {
 type Fetched = Option<Arc<(Bytes, Permit)>>;
 
 /// One readahead window, in flight or complete.
+#[derive(Clone)]
 struct Window {
+    /// The offset of its first byte. The first window of a run omits what the run has read already.
+    from: u64,
     asked_ns: u64,
     fetched: watch::Receiver<Fetched>,
 }
@@ -56,9 +59,24 @@ struct Readahead {
     run: u64,
     /// A task is running [`expire_windows`].
     is_watched: bool,
+    /// How many windows the link delivers well before they expire; `None` before the first fetch.
+    affordable: Option<u64>,
 }
 
 impl Readahead {
+    fn affordable(&self) -> u64 {
+        self.affordable.unwrap_or(2)
+    }
+
+    /// Estimates the link from a fetch, during which `bytes` were in flight.
+    fn record_fetch(&mut self, bytes: u64, took_ns: u64) {
+        let estimate =
+            bytes.saturating_mul(nanos(limits::LAYOUT_AGE) / 2) / took_ns.max(1) / limits::WINDOW;
+        self.affordable = Some(match took_ns < nanos(limits::QUICK_FETCH) {
+            true => estimate.max(self.affordable()),
+            false => estimate,
+        });
+    }
     /// Drops windows that are too old to be served.
     fn expire(&mut self, now_ns: u64) {
         let oldest_ns = now_ns.saturating_sub(nanos(limits::LAYOUT_AGE));
@@ -157,6 +175,15 @@ impl Reader {
     }
 
     async fn fetch(&self, range: Range<u64>) -> Result<Bytes, Error> {
+        let asked_ns = self.files.meta.io.mono_ns();
+        let is_in_flight = |window: &&Window| window.fetched.get().is_none();
+        let windows = self
+            .ahead
+            .lock()
+            .windows
+            .values()
+            .filter(is_in_flight)
+            .count();
         let fetch = Fetch {
             chunks: None,
             meta: &self.files.meta,
@@ -166,7 +193,13 @@ impl Reader {
             seed: self.seed,
             deadline: self.files.meta.deadline(),
         };
-        fetch.range(range).await
+        let bytes = fetch.range(range).await?;
+        if !bytes.is_empty() {
+            let in_flight = (windows as u64 * limits::WINDOW).max(bytes.len() as u64);
+            let took_ns = self.files.meta.io.mono_ns().saturating_sub(asked_ns);
+            self.ahead.lock().record_fetch(in_flight, took_ns);
+        }
+        Ok(bytes)
     }
 
     /// Records a read. Sequential reads may arrive out of order by up to one window.
@@ -211,9 +244,9 @@ impl Reader {
             while behind <= steps {
                 let wanted = start < range.end;
                 if wanted || ahead.run > 2 {
-                    let fetched = self.window(&mut ahead, start);
+                    let window = self.window(&mut ahead, start, range.start);
                     if wanted {
-                        windows.push((start, fetched));
+                        windows.push((start, window));
                     }
                 }
                 behind += u64::from(!wanted);
@@ -227,17 +260,19 @@ impl Reader {
             }
         }
         let mut gathered = BytesMut::new();
-        for (start, fetched) in windows {
+        for (start, window) in windows {
             let wanted =
                 range.start.max(start)..range.end.min(start.saturating_add(limits::WINDOW));
             let len = wanted.end - wanted.start;
-            let window = match fetched {
-                Some(mut fetched) => fetched.wait_for(Option::is_some).await.ok().flatten(),
-                None => None,
+            let (from, window) = match window.filter(|window| window.from <= wanted.start) {
+                Some(Window {
+                    from, mut fetched, ..
+                }) => (from, fetched.wait_for(Option::is_some).await.ok().flatten()),
+                None => (start, None),
             };
             let window = window.map(|window| window.0.clone()).unwrap_or_default();
             let here = |at: u64| {
-                usize::try_from(at - start)
+                usize::try_from(at - from)
                     .unwrap_or(usize::MAX)
                     .min(window.len())
             };
@@ -258,14 +293,20 @@ impl Reader {
         Ok(gathered.freeze())
     }
 
-    /// The window at `start`, fetched if it is missing and the budget allows.
+    /// The window at `start`. It is fetched if it is missing, and the link and the budget allow. The reader is at
+    /// `position`.
     fn window(
         self: &Arc<Reader>,
         ahead: &mut Readahead,
         start: u64,
-    ) -> Option<watch::Receiver<Fetched>> {
+        position: u64,
+    ) -> Option<Window> {
         if let Some(window) = ahead.windows.get(&start) {
-            return Some(window.fetched.clone());
+            return Some(window.clone());
+        }
+        let (from, asked_ns) = (start.max(position), self.files.meta.io.mono_ns());
+        if (from - position).div_ceil(limits::WINDOW) >= ahead.affordable() {
+            return None;
         }
         let budget = &self.files.blocks.pool.budgets.readahead;
         let mut memory = budget.try_take(usize::try_from(limits::WINDOW).ok()?)?;
@@ -279,15 +320,16 @@ impl Reader {
         let reader = Arc::clone(self);
         let end = start.saturating_add(limits::WINDOW).min(limits::FILE_SIZE);
         boomfs_io::spawn(async move {
-            let bytes = reader.fetch(start..end).await.unwrap_or_default();
+            let bytes = reader.fetch(from..end).await.unwrap_or_default();
             memory.shrink_to(bytes.len());
             sender.set(Some(Arc::new((bytes, memory))));
         });
         let window = Window {
-            asked_ns: self.files.meta.io.mono_ns(),
-            fetched: fetched.clone(),
+            from,
+            asked_ns,
+            fetched,
         };
-        ahead.windows.insert(start, window);
-        Some(fetched)
+        ahead.windows.insert(start, window.clone());
+        Some(window)
     }
 }

@@ -124,7 +124,8 @@ fn readers_beyond_the_budget_read_correctly_and_idle_ones_hold_nothing() {
         }
         let _idle = tasks.join_all().await;
         let readahead = &client.own.blocks.pool.budgets.readahead;
-        assert_eq!(readahead.used(), 128 << 20);
+        // No further window fits.
+        assert_eq!(readahead.used().div_ceil(1 << 20), 128);
         assert!(fake.state().peak_connections <= 128);
         sleep(fake, 5).await;
         assert_eq!(readahead.used(), 0);
