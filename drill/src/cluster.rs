@@ -5,7 +5,7 @@ mod releases;
 
 use crate::disk::Disk;
 use crate::engines::{self, Engines};
-use crate::network::Network;
+use crate::hosts::{Hosts, Links};
 use crate::{Port, Process, eventually, identify};
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Identity, NodeId};
@@ -19,8 +19,8 @@ use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The port of a NameNode that has its own network namespace.
-const NAMESPACE_PORT: u16 = 9000;
+/// The port of a node that has its own host.
+pub(crate) const NAMESPACE_PORT: u16 = 9000;
 /// Polling interval for finding the leader.
 const POLL: Duration = Duration::from_millis(50);
 /// Log segment size on a tmpfs. A NameNode notices a full disk within three segments.
@@ -39,7 +39,7 @@ pub struct Plan {
     pub namenodes: usize,
     /// The number of DataNodes.
     pub datanodes: usize,
-    /// Run each NameNode in its own network namespace, for partitions. Requires root.
+    /// Run each node in its own network namespace, for partitions. Requires root.
     pub namespaces: bool,
     /// Run each NameNode on a tmpfs sized for this many files, for disk-full faults. Requires root.
     pub disks: Option<u64>,
@@ -53,6 +53,21 @@ impl Plan {
         let mut command = Command::new(&self.binary);
         command.env("XDG_CONFIG_HOME", &self.config);
         command
+    }
+
+    /// A command that uses the cluster's credentials, on the named host if there are hosts.
+    pub(crate) fn command_on(
+        &self,
+        hosts: Option<&Hosts>,
+        name: &str,
+        binary: &Path,
+    ) -> Result<Command> {
+        let mut command = match hosts {
+            Some(hosts) => hosts.command(name, binary)?,
+            None => Command::new(binary),
+        };
+        command.env("XDG_CONFIG_HOME", &self.config);
+        Ok(command)
     }
 
     /// An [`Io`] that uses the cluster's credentials.
@@ -79,7 +94,6 @@ struct Node {
     addr: String,
     /// Reserves the port while the process is down.
     _port: Option<Port>,
-    namespace: Option<String>,
     process: Option<Process>,
 }
 
@@ -113,8 +127,10 @@ pub struct Cluster {
     gateways: Vec<Node>,
     /// The NameNodes of a further partition.
     partition: Vec<Node>,
-    /// Declared after the nodes, so that the network and disks are dropped last.
-    network: Option<Network>,
+    /// Whether the hosts also have disks that can hang.
+    is_on_testbed: bool,
+    /// Declared after the nodes, so that the hosts and disks are dropped last.
+    hosts: Option<Hosts>,
     disks: Vec<Disk>,
 }
 
@@ -126,6 +142,12 @@ impl Cluster {
 
     /// Like [`Cluster::start`], on these engines. A NameNode keeps its engine when it is restarted or replaced.
     pub fn start_on(plan: &Plan, engines: &Engines) -> Result<Cluster> {
+        Cluster::start_with(plan, engines, None)
+    }
+
+    /// Like [`Cluster::start_on`]. With `testbed`, each node has its own host and disk.
+    pub fn start_with(plan: &Plan, engines: &Engines, testbed: Option<Links>) -> Result<Cluster> {
+        let links = testbed.or(plan.namespaces.then(Links::default));
         let mut cluster = Cluster {
             plan: plan.clone(),
             engines: engines.clone(),
@@ -133,10 +155,8 @@ impl Cluster {
             datanodes: Vec::new(),
             gateways: Vec::new(),
             partition: Vec::new(),
-            network: match plan.namespaces {
-                true => Some(Network::make()?),
-                false => None,
-            },
+            is_on_testbed: testbed.is_some(),
+            hosts: links.map(Hosts::new).transpose()?,
             disks: Vec::new(),
         };
         for number in 1..=plan.namenodes {
@@ -145,17 +165,10 @@ impl Cluster {
             if !join.is_empty() {
                 args.extend(["--join".to_owned(), join.join(",")]);
             }
-            if let Some(network) = &mut cluster.network {
-                network.add()?;
-            }
             if let Some(files) = plan.disks {
                 args.extend(["--log-segment".to_owned(), SMALL_SEGMENT.to_owned()]);
                 let place = plan.folder.join(format!("disk-{number}"));
                 cluster.disks.push(Disk::make(&place, files)?);
-            }
-            if number == 1 {
-                let data = cluster.data("namenode", 0).display().to_string();
-                cluster.boomfs(&["namenode", "format", "--data", &data])?;
             }
             let part = cluster.part("namenode", number, args)?;
             let addr = part.addr.clone();
@@ -164,17 +177,48 @@ impl Cluster {
                 cluster.boomfs(&["namenode", "add", &addr, "--namenodes", &join.join(",")])?;
             }
         }
-        for number in 1..=plan.datanodes {
-            let args = vec!["--namenodes".to_owned(), cluster.addrs().join(",")];
-            let part = cluster.part("datanode", number, args)?;
-            cluster.datanodes.push(part);
-        }
+        (0..plan.datanodes).try_for_each(|_| cluster.add_datanode())?;
         Ok(cluster)
+    }
+
+    /// Starts a further DataNode.
+    pub fn add_datanode(&mut self) -> Result<()> {
+        let number = self.datanodes.len() + 1;
+        let mut args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
+        if self.hosts.is_some() {
+            args.push(format!("--host=datanode-{number}"));
+        }
+        let node = self.part("datanode", number, args)?;
+        self.datanodes.push(node);
+        Ok(())
+    }
+
+    /// The hosts, which have the names of their nodes: `namenode-1`, `datanode-1`, and so on.
+    ///
+    /// # Errors
+    /// The cluster is not on the testbed.
+    pub fn testbed(&self) -> Result<&Hosts> {
+        let hosts = self.hosts.as_ref().filter(|_| self.is_on_testbed);
+        hosts.context("this scenario requires --testbed")
+    }
+
+    /// A `boomfs` command for a client. If the cluster has hosts, it runs on the named one, which is added if it is new.
+    pub fn client_command(&mut self, host: &str) -> Result<Command> {
+        if let Some(hosts) = self
+            .hosts
+            .as_mut()
+            .filter(|hosts| hosts.address(host).is_err())
+        {
+            hosts.add(host)?;
+        }
+        self.plan
+            .command_on(self.hosts.as_ref(), host, &self.plan.binary)
     }
 
     /// Starts an HDFS gateway with token authentication.
     pub fn add_gateway(&mut self) -> Result<()> {
-        let args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
+        let mut args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
+        args.extend(self.hosts.is_some().then(|| "--hdfs-plaintext".to_owned()));
         let gateway = self.part("gateway", self.gateways.len() + 1, args)?;
         self.gateways.push(gateway);
         Ok(())
@@ -205,26 +249,27 @@ impl Cluster {
     }
 
     /// Starts a new node on a port that it keeps across restarts.
-    fn part(&self, kind: &str, number: usize, more: Vec<String>) -> Result<Node> {
+    fn part(&mut self, kind: &str, number: usize, more: Vec<String>) -> Result<Node> {
         let name = format!("{kind}-{number}");
-        let data = self.data(kind, number - 1);
-        let mut args = vec![kind.to_owned(), "--data".to_owned()];
-        args.push(data.display().to_string());
-        args.extend(more);
-        // DataNodes stay in the clients' namespace.
-        let network = self.network.as_ref().filter(|_| kind == "namenode");
-        let namespace = network.map(|n| n.namespace(number - 1));
-        let (addr, port) = match network {
-            Some(network) => (
-                format!("{}:{NAMESPACE_PORT}", network.host(number - 1)),
-                None,
-            ),
+        let (addr, port) = match &mut self.hosts {
+            Some(hosts) => {
+                let has_tmpfs = kind == "namenode" && number <= self.disks.len();
+                if self.is_on_testbed && !has_tmpfs {
+                    hosts.add_disk(&name, &self.plan.folder.join(format!("disk-{name}")))?;
+                }
+                (format!("{}:{NAMESPACE_PORT}", hosts.add(&name)?), None)
+            }
             None => {
                 let port = Port::take()?;
                 (port.addr(), Some(port))
             }
         };
-        args.extend(["--listen".to_owned(), addr.clone()]);
+        let data = self.data(kind, number - 1).display().to_string();
+        if self.namenodes.is_empty() {
+            self.boomfs(&["namenode", "format", "--data", &data])?;
+        }
+        let mut args = Vec::from([kind, "--data", &data, "--listen", &addr].map(str::to_owned));
+        args.extend(more);
         let mut node = Node {
             name,
             binary: self.plan.binary.clone(),
@@ -232,7 +277,6 @@ impl Cluster {
             engine: self.engines.flag(number - 1).filter(|_| kind == "namenode"),
             addr,
             _port: port,
-            namespace,
             process: None,
         };
         let mut process = self.launch(&node.binary, &node)?;
@@ -242,22 +286,18 @@ impl Cluster {
     }
 
     fn data(&self, kind: &str, at: usize) -> PathBuf {
-        let disk = self.disks.get(at).filter(|_| kind == "namenode");
-        let place = disk.map_or(self.plan.folder.as_path(), Disk::place);
-        place.join(format!("{kind}-{}", at + 1))
+        let name = format!("{kind}-{}", at + 1);
+        let tmpfs = self.disks.get(at).filter(|_| kind == "namenode");
+        let place = tmpfs
+            .map(Disk::place)
+            .or_else(|| self.hosts.as_ref()?.disk(&name));
+        place.unwrap_or(&self.plan.folder).join(name)
     }
 
     fn launch(&self, binary: &Path, node: &Node) -> Result<Process> {
-        let mut command = match &node.namespace {
-            // `ip netns exec` replaces itself with the node, so signals reach the node.
-            Some(namespace) => {
-                let mut command = Command::new("ip");
-                command.args(["netns", "exec", namespace]).arg(binary);
-                command
-            }
-            None => Command::new(binary),
-        };
-        command.env("XDG_CONFIG_HOME", &self.plan.config);
+        let mut command = self
+            .plan
+            .command_on(self.hosts.as_ref(), &node.name, binary)?;
         let has_flag = |_: &&String| binary == self.plan.binary || engines::has_flag(binary);
         command
             .args(&node.args)
@@ -334,15 +374,19 @@ impl Cluster {
     /// # Errors
     /// The cluster was not started in namespaces.
     pub fn cut_namenode(&self, at: usize, cut: bool) -> Result<()> {
-        let network = self.network.as_ref();
-        let network = network
+        let hosts = self
+            .hosts
+            .as_ref()
             .context("cannot partition a NameNode: the cluster was started without --namespaces")?;
-        network.cut(at, cut)
+        hosts.cut(
+            &self.namenodes.get(at).context("no such NameNode")?.name,
+            cut,
+        )
     }
 
     /// Whether NameNodes can be partitioned.
     pub fn has_namespaces(&self) -> bool {
-        self.network.is_some()
+        self.hosts.is_some()
     }
 
     /// Fills a NameNode's disk, or frees the space again.

@@ -1,11 +1,13 @@
-//! A small tmpfs per NameNode, which can be filled without affecting other filesystems. Requires root.
+//! A filesystem for one node, which can be filled or frozen without affecting other filesystems. Requires root.
 
+use crate::tool;
 use anyhow::{Context, Result, ensure};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Base size in bytes, for two checkpoints and a few log segments.
 const LEAST: u64 = 48 << 20;
@@ -14,7 +16,10 @@ const PER_FILE: u64 = 2 << 10;
 /// Write sizes for filling the disk, largest first.
 const PIECES: [usize; 2] = [1 << 20, 4 << 10];
 
-/// A tmpfs, unmounted on drop.
+/// The size of an ext4 image, which is a sparse file.
+const IMAGE_BYTES: u64 = 16 << 30;
+
+/// A filesystem, unmounted on drop.
 #[derive(Debug)]
 pub struct Disk {
     place: PathBuf,
@@ -40,6 +45,31 @@ impl Disk {
             options.as_c_str(),
         )
         .with_context(|| format!("cannot mount a tmpfs on {}", place.display()))?;
+        Ok(Disk {
+            place: place.to_owned(),
+        })
+    }
+
+    /// Mounts a new ext4 image. Unlike a tmpfs, it can be frozen.
+    ///
+    /// # Errors
+    /// The image cannot be created or mounted.
+    pub fn make_ext4(place: &Path) -> Result<Disk> {
+        let image = place.with_extension("img");
+        fs::create_dir_all(place)
+            .and_then(|()| File::create_new(&image)?.set_len(IMAGE_BYTES))
+            .with_context(|| format!("cannot create {}", image.display()))?;
+        let lazily = "lazy_itable_init=1,lazy_journal_init=1";
+        tool::run(
+            Command::new("mkfs.ext4")
+                .args(["-q", "-E", lazily])
+                .arg(&image),
+        )?;
+        tool::run(
+            Command::new("mount")
+                .args(["-o", "loop,noinit_itable"])
+                .args([&image, place]),
+        )?;
         Ok(Disk {
             place: place.to_owned(),
         })

@@ -14,6 +14,7 @@ pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
 use crate::cluster::Cluster;
+use crate::hosts::Links;
 use crate::mounted::Mount;
 use crate::preload::PreloadedFiles;
 use crate::report::{Loss, Report};
@@ -25,7 +26,7 @@ use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
 use checks::gather;
-use injector::{FaultInjector, GATEWAYS};
+use injector::{FaultInjector, GATEWAYS, MOUNT_HOST};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -117,10 +118,26 @@ pub fn run_on<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
+    run_with(settings, script, engines, None, progress, stop)
+}
+
+/// Like [`run_on`]. With `testbed`, a cluster that the drill starts has a host for each node and for the mount.
+///
+/// # Errors
+/// As for [`run_on`].
+pub fn run_with<'a>(
+    settings: &'a Settings,
+    script: Script<'a>,
+    engines: Engines,
+    testbed: Option<Links>,
+    progress: impl FnMut(&str) + 'a,
+    stop: impl Future<Output = &'static str> + 'a,
+) -> Boxed<'a, Result<Report>> {
     run_script(
         settings,
         script,
         engines,
+        testbed,
         Box::new(progress),
         Box::pin(stop),
     )
@@ -170,22 +187,24 @@ fn run_script<'a>(
     settings: &'a Settings,
     script: Script<'a>,
     engines: Engines,
+    testbed: Option<Links>,
     progress: Progress<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, script, engines, progress, stop))
+    Box::pin(drive(settings, script, engines, testbed, progress, stop))
 }
 
 async fn drive(
     settings: &Settings,
     script: Script<'_>,
     engines: Engines,
+    testbed: Option<Links>,
     mut progress: Progress<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
     script.check(settings)?;
     // Not cancellable: that would leak a starting process.
-    let target = start(settings, engines).await?;
+    let mut target = start(settings, engines, testbed).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
     }
@@ -230,7 +249,7 @@ async fn drive(
         }
     }
     let mounted = match settings.mount {
-        true => Some(start_mounted(settings, &shared, addrs.clone(), &work_dir.name).await?),
+        true => Some(start_mounted(settings, &shared, &mut target, &work_dir.name).await?),
         false => None,
     };
     let mut injector = FaultInjector {
@@ -338,7 +357,7 @@ async fn unless_stopped<T>(
 }
 
 /// Starts a cluster, unless an existing one was specified.
-async fn start(settings: &Settings, engines: Engines) -> Result<Target> {
+async fn start(settings: &Settings, engines: Engines, testbed: Option<Links>) -> Result<Target> {
     if let Some(given) = &settings.given {
         return Ok(Target::Given(given.clone()));
     }
@@ -353,7 +372,7 @@ async fn start(settings: &Settings, engines: Engines) -> Result<Target> {
         .iter()
         .any(|s| s.needs_gateways());
     let starting = tokio::task::spawn_blocking(move || {
-        let mut cluster = Cluster::start_on(&plan, &engines)?;
+        let mut cluster = Cluster::start_with(&plan, &engines, testbed)?;
         if needs_gateways {
             (0..GATEWAYS).try_for_each(|_| cluster.add_gateway())?;
         }
@@ -378,10 +397,14 @@ async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize>
 async fn start_mounted(
     settings: &Settings,
     shared: &Arc<Shared>,
-    addrs: Vec<String>,
+    target: &mut Target,
     work_dir: &str,
 ) -> Result<(Arc<Mount>, JoinHandle<Result<()>>)> {
-    let (boomfs, place) = (settings.plan.command(), settings.plan.folder.join("mount"));
+    let boomfs = match target {
+        Target::Own(cluster) => cluster.client_command(MOUNT_HOST)?,
+        Target::Given(_) => settings.plan.command(),
+    };
+    let (addrs, place) = (target.addrs(), settings.plan.folder.join("mount"));
     let start = move || Mount::start(boomfs, &place, &addrs);
     let mount = tokio::task::spawn_blocking(start).await;
     let mount = Arc::new(mount.context("cannot start the mount")??);

@@ -26,6 +26,7 @@ mod workload;
 use crate::Engines;
 use crate::cluster::Plan;
 use crate::digests::Comparison;
+use crate::hosts::Links;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Client, Config};
 use faults::{FAULTS, Fault};
@@ -69,6 +70,8 @@ pub struct Settings {
     pub replication: u32,
     /// The engines of the NameNodes in [`run_processes`].
     pub engines: Engines,
+    /// In [`run_processes`], gives each node and client its own host, with these links.
+    pub testbed: Option<Links>,
 }
 
 impl Settings {
@@ -81,6 +84,7 @@ impl Settings {
             namenodes: testbed::NAMENODES,
             replication: 2,
             engines: Engines::default(),
+            testbed: None,
         }
     }
 }
@@ -139,7 +143,12 @@ pub async fn run_processes(
     progress: impl Fn(&str) + 'static,
     stop: impl Future<Output = &'static str>,
 ) -> Result<Summary> {
-    let testbed = Processes::new(plan, settings.engines.clone(), Box::new(progress))?;
+    let testbed = Processes::new(
+        plan,
+        settings.engines.clone(),
+        settings.testbed,
+        Box::new(progress),
+    )?;
     tokio::select! {
         biased;
         why = stop => bail!("stopped by {why}"),

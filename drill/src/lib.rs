@@ -28,6 +28,8 @@ pub mod existing;
 pub mod hdfs;
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod hosts;
 mod identify;
 mod leaders;
 #[doc(hidden)]
@@ -50,6 +52,7 @@ pub mod schedule;
 mod settings;
 #[doc(hidden)]
 pub mod target;
+mod tool;
 mod wait;
 mod work_dir;
 #[doc(hidden)]

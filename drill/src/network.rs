@@ -1,9 +1,10 @@
-//! Network namespaces for partitioning NameNodes. Requires root and `ip` (iproute2).
+//! Network namespaces on a common network. Requires root and `ip` (iproute2).
 //!
 //! A veth pair connects each namespace to a private bridge, on which the host also has an address. Other networks are
 //! not affected.
 
-use anyhow::{Context, Result, bail, ensure};
+use crate::tool;
+use anyhow::{Context, Result, ensure};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
@@ -24,18 +25,7 @@ pub struct Network {
 }
 
 fn ip(args: &[&str]) -> Result<String> {
-    let what = args.join(" ");
-    let output = Command::new("ip")
-        .args(args)
-        .output()
-        .context("cannot run ip: install iproute2")?;
-    if !output.status.success() {
-        bail!(
-            "ip {what}: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    tool::run(Command::new("ip").args(args))
 }
 
 impl Network {
@@ -46,7 +36,7 @@ impl Network {
     pub fn make() -> Result<Network> {
         ensure!(
             rustix::process::geteuid().is_root(),
-            "network partitions require network namespaces; run the drill as root"
+            "the testbed and network partitions require network namespaces; run the drill as root"
         );
         // Serialize creation, so that concurrent callers choose different subnets.
         let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,14 +55,23 @@ impl Network {
             nodes: 0,
         };
         let bridge = network.bridge();
-        ip(&["link", "add", &bridge, "type", "bridge"])?;
+        // Without a fixed MAC address, a bridge changes it when ports are added.
+        ip(&[
+            "link",
+            "add",
+            &bridge,
+            "address",
+            "02:00:00:00:01:00",
+            "type",
+            "bridge",
+        ])?;
         let address = format!("{}/24", network.bridge_address());
         ip(&["addr", "add", &address, "dev", &bridge])?;
         ip(&["link", "set", &bridge, "up"])?;
         Ok(network)
     }
 
-    fn bridge(&self) -> String {
+    pub(crate) fn bridge(&self) -> String {
         format!("{}b", self.tag)
     }
 
@@ -91,18 +90,20 @@ impl Network {
         format!("{}.{}", self.prefix, at + 1)
     }
 
-    fn port(&self, at: usize) -> String {
+    /// A node's interface, in its namespace.
+    pub(crate) fn interface(&self, at: usize) -> String {
+        format!("{}e{at}", self.tag)
+    }
+
+    /// The other end of a node's link, at the bridge.
+    pub(crate) fn port(&self, at: usize) -> String {
         format!("{}p{at}", self.tag)
     }
 
     /// Adds the next node.
     pub fn add(&mut self) -> Result<()> {
         let at = self.nodes;
-        let (namespace, port, end) = (
-            self.namespace(at),
-            self.port(at),
-            format!("{}e{at}", self.tag),
-        );
+        let (namespace, port, end) = (self.namespace(at), self.port(at), self.interface(at));
         // Count the node first, so that a partial setup is cleaned up too.
         self.nodes += 1;
         ip(&["netns", "add", &namespace])?;

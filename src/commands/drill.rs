@@ -14,6 +14,7 @@ use boomfs_drill::drill::{
 };
 use boomfs_drill::everything::{self, Length};
 use boomfs_drill::existing::ExistingCluster;
+use boomfs_drill::hosts::Links;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
 use boomfs_io::{Io, keyring};
@@ -44,11 +45,14 @@ pub struct Args {
     schedule: Option<PathBuf>,
     /// Inject faults into an existing cluster. FILE lists its NameNodes and the commands that kill, start and partition
     /// them (see docs/DRILLS.md)
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks", "testbed", "mbit", "rtt", "loss"])]
     cluster: Option<PathBuf>,
     /// For the `upgrade` scenario: the boomfs binary to upgrade to
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
+    /// For the `upgrade` scenario: the boomfs binary to start with [default: this one]
+    #[arg(long, value_name = "FILE", requires = "to")]
+    from: Option<PathBuf>,
     /// For the `upgrade` scenario: a shell command whose output must change when the upgrade is finished, and not
     /// before. It can run "$BOOMFS" on the test cluster
     #[arg(long, value_name = "COMMAND", requires = "to")]
@@ -59,7 +63,19 @@ pub struct Args {
     /// Number of DataNodes; with 0, clients perform only metadata operations
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(0..=16))]
     datanodes: u16,
-    /// Run each NameNode in its own network namespace, so that the `random` scenario includes partitions (requires
+    /// Give each node and mount its own host: a network namespace with an MTU of 1500, and a disk (requires root)
+    #[arg(long)]
+    testbed: bool,
+    /// Limit each host's link to this many Mbit/s; implies --testbed
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    mbit: Option<u64>,
+    /// Add this time to a round trip between two hosts, such as 10ms; implies --testbed
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    rtt: Option<Duration>,
+    /// Lose this percentage of the packets between hosts; implies --testbed
+    #[arg(long, value_name = "PERCENT", value_parser = parse::probability)]
+    loss: Option<f64>,
+    /// Run each node in its own network namespace, so that the `random` scenario includes partitions (requires
     /// root)
     #[arg(long)]
     namespaces: bool,
@@ -206,7 +222,11 @@ async fn drill(
     let scenarios = course.scenarios();
     let settings = Settings {
         plan: Plan {
-            binary: std::env::current_exe().context("cannot locate the boomfs executable")?,
+            binary: args
+                .from
+                .clone()
+                .map_or_else(std::env::current_exe, Ok)
+                .context("cannot locate the boomfs executable")?,
             // An existing cluster is accessed with the user's own certificates.
             config: match &args.cluster {
                 Some(_) => keyring::default_dir().parent().unwrap_or(&dir).to_owned(),
@@ -244,7 +264,8 @@ async fn drill(
         (_, Some(upgrade)) => Script::Upgrade(upgrade),
         (_, None) => Script::FaultPlan,
     };
-    let report = drill::run_on(&settings, script, engines(args), tell, stop).await?;
+    let testbed = links(args);
+    let report = drill::run_with(&settings, script, engines(args), testbed, tell, stop).await?;
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -254,6 +275,17 @@ async fn drill(
         bail!("the drill failed its checks; see the report");
     }
     Ok(())
+}
+
+/// The links of the testbed, if an option asks for it.
+fn links(args: &Args) -> Option<Links> {
+    let is_wanted =
+        args.testbed || args.mbit.is_some() || args.rtt.is_some() || args.loss.is_some();
+    is_wanted.then(|| Links {
+        rate: args.mbit.map(|mbit| mbit * 1_000_000),
+        round_trip: args.rtt.unwrap_or_default(),
+        loss: args.loss.unwrap_or_default(),
+    })
 }
 
 fn engines(args: &Args) -> Engines {
@@ -301,6 +333,7 @@ async fn drill_everything(
     settings.faults.clone_from(&args.faults);
     settings.namenodes = plan.namenodes;
     settings.engines = engines(args);
+    settings.testbed = links(args);
     let tell = |line: &str| note!("{line}");
     let summary = everything::run_processes(plan, &settings, tell, stop).await?;
     print(

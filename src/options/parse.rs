@@ -92,6 +92,14 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "must be less than 16 EiB".into())
 }
 
+/// Parses a percentage below 100 into a probability.
+pub fn probability(text: &str) -> Result<f64, String> {
+    match text.trim_end_matches('%').parse::<f64>() {
+        Ok(percent) if (0.0..100.0).contains(&percent) => Ok(percent / 100.0),
+        _ => Err("expected a percentage below 100, such as 0.1".to_owned()),
+    }
+}
+
 /// Parses a block size: a multiple of the checksum chunk, at most 1 GiB.
 pub fn block_size(text: &str) -> Result<u64, String> {
     let size = bytes(text)?;

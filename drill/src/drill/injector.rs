@@ -20,6 +20,8 @@ const PAUSE: Duration = Duration::from_secs(2);
 const GATEWAY_PAUSE: Duration = Duration::from_secs(9);
 /// The number of HDFS gateways, for scenarios that need them.
 pub(super) const GATEWAYS: usize = 3;
+/// The name of the mount's host on the testbed.
+pub(super) const MOUNT_HOST: &str = "mount";
 const QUORUM_LOSS: Duration = Duration::from_secs(10);
 /// Maximum delay, in ms, from requesting a membership change to killing the leader. The kill can fall before, during or
 /// just after the change.

@@ -87,6 +87,9 @@ impl FaultInjector {
         if self.finish(&forward, progress).await? {
             self.try_old_binary(old, progress).await?;
         }
+        let fsck = async || self.target.begin(&["fsck"]).ok()?.end().ok();
+        self.until("fsck did not pass after the upgrade", fsck)
+            .await?;
         Ok(())
     }
 

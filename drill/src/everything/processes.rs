@@ -1,9 +1,12 @@
 //! A testbed of local processes and FUSE mounts.
 
 use super::fuse::Fuse;
-use super::run::{DATANODES, GATEWAYS, PARTITIONS};
-use super::testbed::{BLOCK_SIZE, CALL_TIMEOUT, Mount, NAMENODES, Node, Task, Testbed, root_addrs};
-use crate::cluster::Plan;
+use super::run::{CLIENTS, DATANODES, GATEWAYS, PARTITIONS};
+use super::testbed::{
+    BLOCK_SIZE, CALL_TIMEOUT, Mount, NAMENODES, Node, Task, Testbed, client_host, root_addrs,
+};
+use crate::cluster::{NAMESPACE_PORT, Plan};
+use crate::hosts::{Hosts, Links};
 use crate::{Engines, Port, Process, eventually, mounted};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
@@ -29,7 +32,10 @@ pub struct Processes {
     log: File,
     started: Instant,
     running: RefCell<BTreeMap<Node, Process>>,
-    ports: BTreeMap<Node, Port>,
+    addrs: BTreeMap<Node, String>,
+    _ports: Vec<Port>,
+    /// Declared after the processes, so that it is dropped after them.
+    hosts: Option<Hosts>,
     /// Each mount gets a new directory, so that a late call of a crashed client cannot reach its successor.
     mounts: Cell<u64>,
 }
@@ -86,12 +92,33 @@ fn wait_stopped(pid: u32) -> Result<()> {
 }
 
 impl Processes {
-    pub fn new(plan: &Plan, engines: Engines, progress: Box<dyn Fn(&str)>) -> Result<Processes> {
+    pub fn new(
+        plan: &Plan,
+        engines: Engines,
+        testbed: Option<Links>,
+        progress: Box<dyn Fn(&str)>,
+    ) -> Result<Processes> {
         let namenodes =
             |partition| (0..NAMENODES).map(move |slot| Node::NameNode { partition, slot });
         let nodes = PARTITIONS.into_iter().flat_map(namenodes);
         let nodes = nodes.chain((0..DATANODES).map(Node::DataNode));
         let nodes = nodes.chain((0..GATEWAYS).map(Node::Gateway));
+        let mut hosts = testbed.map(Hosts::new).transpose()?;
+        let (mut addrs, mut ports) = (BTreeMap::new(), Vec::new());
+        for node in nodes {
+            if let Some(hosts) = &mut hosts {
+                let name = node.to_string();
+                addrs.insert(node, format!("{}:{NAMESPACE_PORT}", hosts.add(&name)?));
+                hosts.add_disk(&name, &plan.folder.join(format!("disk-{name}")))?;
+            } else {
+                let port = Port::take()?;
+                addrs.insert(node, port.addr());
+                ports.push(port);
+            }
+        }
+        if let Some(hosts) = &mut hosts {
+            (0..CLIENTS).try_for_each(|client| hosts.add(&client_host(client)).map(drop))?;
+        }
         let log = plan.folder.join("drill.log");
         Ok(Processes {
             plan: plan.clone(),
@@ -100,15 +127,47 @@ impl Processes {
             log: File::create(&log).with_context(|| format!("cannot create {}", log.display()))?,
             started: Instant::now(),
             running: RefCell::default(),
-            ports: nodes
-                .map(|node| Ok((node, Port::take()?)))
-                .collect::<Result<_>>()?,
+            addrs,
+            _ports: ports,
+            hosts,
             mounts: Cell::new(0),
         })
     }
 
     fn path(&self, name: impl ToString) -> PathBuf {
-        self.plan.folder.join(name.to_string())
+        let name = name.to_string();
+        let disk = self.hosts.as_ref().and_then(|hosts| hosts.disk(&name));
+        disk.unwrap_or(&self.plan.folder).join(name)
+    }
+
+    fn command_on(&self, host: &str) -> Result<Command> {
+        self.plan
+            .command_on(self.hosts.as_ref(), host, &self.plan.binary)
+    }
+
+    fn server_command(&self, node: Node, join: &[String]) -> Result<Command> {
+        let (name, root) = (node.to_string(), root_addrs(self).join(","));
+        let mut command = self.command_on(&name)?;
+        match node {
+            Node::NameNode { partition: 0, .. } => command.arg("namenode"),
+            Node::NameNode { .. } => command.args(["namenode", "--partition-of", &root]),
+            Node::DataNode(_) => command.args(["datanode", "--namenodes", &root, "--host", &name]),
+            Node::Gateway(_) => command.args([
+                "gateway",
+                "--namenodes",
+                &root,
+                "--hdfs-auth=simple",
+                "--hdfs-plaintext",
+            ]),
+        };
+        command
+            .args(["--listen", &self.addr(node), "--data"])
+            .arg(self.path(node))
+            .args(self.engine(node));
+        if !join.is_empty() {
+            command.args(["--join", &join.join(",")]);
+        }
+        Ok(command)
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -186,7 +245,7 @@ impl Testbed for Processes {
     }
 
     fn addr(&self, node: Node) -> String {
-        self.ports.get(&node).map(Port::addr).unwrap_or_default()
+        self.addrs.get(&node).cloned().unwrap_or_default()
     }
 
     fn format(&self, replication: u32) -> Task<'_, ()> {
@@ -201,22 +260,8 @@ impl Testbed for Processes {
     }
 
     fn start(&self, node: Node, join: Vec<String>) -> Task<'_, ()> {
-        let mut command = match node {
-            Node::NameNode { partition: 0, .. } => self.command(&["namenode"]),
-            Node::NameNode { .. } => {
-                self.command(&["namenode", "--partition-of", &root_addrs(self).join(",")])
-            }
-            Node::DataNode(_) => self.client_command(&["datanode"]),
-            Node::Gateway(_) => self.client_command(&["gateway", "--hdfs-auth", "simple"]),
-        };
-        command
-            .args(["--listen", &self.addr(node), "--data"])
-            .arg(self.path(node))
-            .args(self.engine(node));
-        if !join.is_empty() {
-            command.args(["--join", &join.join(",")]);
-        }
         Box::pin(async move {
+            let mut command = self.server_command(node, &join)?;
             // If the drill is stopped meanwhile, dropping the process kills it.
             let mut process =
                 blocking(move || Process::start(&node.to_string(), &mut command)).await?;
@@ -306,7 +351,7 @@ impl Testbed for Processes {
     fn mount(&self, client: usize, delegate_all: bool) -> Task<'_, Rc<dyn Mount>> {
         self.mounts.set(self.mounts.get() + 1);
         let place = self.path(format!("mount-{client}-{}", self.mounts.get()));
-        let (command, addrs) = (self.plan.command(), root_addrs(self));
+        let (command, addrs) = (self.command_on(&client_host(client)), root_addrs(self));
         let options = if delegate_all {
             "delegate=all"
         } else {
@@ -315,7 +360,7 @@ impl Testbed for Processes {
         Box::pin(async move {
             let start = move || {
                 let process = mounted::Mount::start_with(
-                    command,
+                    command?,
                     &place,
                     &addrs,
                     CALL_TIMEOUT,

@@ -114,6 +114,11 @@ pub trait OpenFile {
     fn close(self: Box<Self>) -> Call<'static, ()>;
 }
 
+/// The name of a client's host.
+pub fn client_host(client: usize) -> String {
+    format!("client-{client}")
+}
+
 /// The addresses at which the root partition may have NameNodes.
 pub fn root_addrs(testbed: &dyn Testbed) -> Vec<String> {
     let addr = |slot| testbed.addr(Node::NameNode { partition: 0, slot });

@@ -1,0 +1,35 @@
+//! Faults after which a host still runs and answers. Real and simulated testbeds implement the same ones.
+
+/// Bits per second of a slow link.
+pub const SLOW_RATE: u64 = 1_000_000;
+
+/// A partial failure of the named hosts.
+#[derive(Clone, Debug)]
+pub enum PartialFault {
+    /// Writes and syncs on the host's disk do not return.
+    HungDisk(String),
+    /// The host's link has [`SLOW_RATE`].
+    SlowLink(String),
+    /// Packets from the first host to the second are lost.
+    OneWayCut(String, String),
+    /// The host is partitioned from these, and from no others.
+    Partition(String, Vec<String>),
+}
+
+/// A fault in effect. Dropping it ends the fault, so an interrupted drill leaves no frozen filesystem.
+#[derive(Default)]
+#[must_use]
+pub struct ActiveFault(Vec<Box<dyn FnOnce()>>);
+
+impl ActiveFault {
+    /// Adds a step that ends the fault.
+    pub fn on_end(&mut self, undo: impl FnOnce() + 'static) {
+        self.0.push(Box::new(undo));
+    }
+}
+
+impl Drop for ActiveFault {
+    fn drop(&mut self) {
+        self.0.drain(..).for_each(|undo| undo());
+    }
+}
