@@ -29,7 +29,7 @@ use crate::digests::Comparison;
 use crate::hosts::Links;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Client, Config};
-use faults::{FAULTS, Fault};
+use faults::{FAULTS, Fault, PARTIAL_FAULTS};
 use processes::Processes;
 use run::{ADMIN, CLIENTS, DATANODES, PARTITION_DIR, QUOTA_DIR, Run, TOP_DIRS, at};
 use serde::Serialize;
@@ -129,7 +129,11 @@ impl Summary {
 
 /// The names of all faults.
 pub fn fault_names() -> Vec<&'static str> {
-    FAULTS.iter().map(|(name, _)| *name).collect()
+    FAULTS
+        .iter()
+        .chain(PARTIAL_FAULTS)
+        .map(|(name, _)| *name)
+        .collect()
 }
 
 /// Runs the mix on local processes and mounts, and passes messages to `progress`. Of `plan`, it uses the binary
@@ -162,7 +166,7 @@ pub async fn run_processes(
 /// A read contradicts the model, the cluster does not recover from a fault, or a name in [`Settings::faults`] is unknown.
 pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Task<'a, Summary> {
     Box::pin(async move {
-        let faults = chosen(&settings.faults)?;
+        let faults = chosen(&settings.faults, testbed.has_hosts())?;
         let run = set_up(testbed, settings).await;
         let run = run.context("cannot set up the cluster")?;
         let (started, mut deck) = (run.now(), Vec::new());
@@ -203,13 +207,17 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
     })
 }
 
-fn chosen(names: &[String]) -> Result<Vec<Fault>> {
+fn chosen(names: &[String], has_hosts: bool) -> Result<Vec<Fault>> {
+    let possible = [FAULTS, if has_hosts { PARTIAL_FAULTS } else { &[] }].concat();
     if names.is_empty() {
-        return Ok(FAULTS.to_vec());
+        return Ok(possible);
     }
     let find = |name: &String| {
-        let found = FAULTS.iter().find(|(known, _)| known == name).copied();
+        let found = possible.iter().find(|(known, _)| known == name).copied();
         found.with_context(|| {
+            if fault_names().contains(&name.as_str()) {
+                return format!("the fault {name} requires --testbed");
+            }
             let all = fault_names().join(", ");
             format!("unknown fault {name}; it must be one of: {all}")
         })

@@ -45,6 +45,18 @@ pub enum Scenario {
     KillGateway,
     /// See [`Scenario::about`].
     PauseGateway,
+    /// See [`Scenario::about`].
+    HangLeaderDisk,
+    /// See [`Scenario::about`].
+    HangDatanodeDisk,
+    /// See [`Scenario::about`].
+    SlowDatanode,
+    /// See [`Scenario::about`].
+    CutOneWay,
+    /// See [`Scenario::about`].
+    CutFromDatanodes,
+    /// See [`Scenario::about`].
+    CutFromClients,
 }
 
 impl Scenario {
@@ -67,6 +79,12 @@ impl Scenario {
         Scenario::PauseDatanode,
         Scenario::KillGateway,
         Scenario::PauseGateway,
+        Scenario::HangLeaderDisk,
+        Scenario::HangDatanodeDisk,
+        Scenario::SlowDatanode,
+        Scenario::CutOneWay,
+        Scenario::CutFromDatanodes,
+        Scenario::CutFromClients,
         Scenario::Random,
         Scenario::Calm,
     ];
@@ -91,6 +109,12 @@ impl Scenario {
             Scenario::PauseDatanode => "pause-datanode",
             Scenario::KillGateway => "kill-gateway",
             Scenario::PauseGateway => "pause-gateway",
+            Scenario::HangLeaderDisk => "hang-leader-disk",
+            Scenario::HangDatanodeDisk => "hang-datanode-disk",
+            Scenario::SlowDatanode => "slow-datanode",
+            Scenario::CutOneWay => "cut-one-way",
+            Scenario::CutFromDatanodes => "cut-from-datanodes",
+            Scenario::CutFromClients => "cut-from-clients",
             Scenario::Random => "random",
             Scenario::Calm => "calm",
         }
@@ -138,6 +162,24 @@ impl Scenario {
             Scenario::PauseGateway => {
                 "Pause an HDFS gateway (SIGSTOP) for 9 s, until its clients have moved to another"
             }
+            Scenario::HangLeaderDisk => {
+                "Freeze the leader's disk until another NameNode takes over (requires root)"
+            }
+            Scenario::HangDatanodeDisk => {
+                "Freeze a random DataNode's disk until it is reported as stalled (requires root)"
+            }
+            Scenario::SlowDatanode => {
+                "Limit a random DataNode to 1 Mbit/s until it is reported as slow (requires root)"
+            }
+            Scenario::CutOneWay => {
+                "Lose the packets in one direction between the leader and a follower (requires root)"
+            }
+            Scenario::CutFromDatanodes => {
+                "Partition the leader from the DataNodes until another NameNode takes over (requires root)"
+            }
+            Scenario::CutFromClients => {
+                "Partition the leader from the clients, which must go through a follower (requires root)"
+            }
             Scenario::Random => "Inject a randomly chosen fault in each round",
             Scenario::Calm => "Inject no faults, as a baseline",
         }
@@ -156,7 +198,13 @@ impl Scenario {
 
     /// Whether the fault affects a DataNode.
     pub fn hits_datanode(self) -> bool {
-        matches!(self, Scenario::KillDatanode | Scenario::PauseDatanode)
+        matches!(
+            self,
+            Scenario::KillDatanode
+                | Scenario::PauseDatanode
+                | Scenario::HangDatanodeDisk
+                | Scenario::SlowDatanode
+        )
     }
 
     /// Whether the fault takes the leader down, so that failover time is measured.
@@ -192,8 +240,20 @@ impl Scenario {
             Scenario::CutLeader | Scenario::CutFollower => &[Action::Cut, Action::Join],
             Scenario::StopLeader => &[Action::Stop, Action::Start],
             Scenario::FillDisk => &[Action::Fill, Action::Free],
-            Scenario::Random | Scenario::Calm => &[],
+            Scenario::HangLeaderDisk
+            | Scenario::HangDatanodeDisk
+            | Scenario::SlowDatanode
+            | Scenario::CutOneWay
+            | Scenario::CutFromDatanodes
+            | Scenario::CutFromClients
+            | Scenario::Random
+            | Scenario::Calm => &[],
         }
+    }
+
+    /// Whether the scenario is a partial failure, which acts on a host of the testbed and not on a node.
+    pub fn needs_testbed(self) -> bool {
+        self.deeds().is_empty() && !matches!(self, Scenario::Random | Scenario::Calm)
     }
 
     /// Whether the scenario needs HDFS gateways and their clients.

@@ -4,6 +4,7 @@ pub use crate::action::{Action, Action as Deed};
 
 use crate::cluster::{Cluster, Running};
 use crate::existing::ExistingCluster;
+use crate::hosts::Hosts;
 use crate::identify;
 use crate::scenario::Scenario;
 use anyhow::{Result, bail, ensure};
@@ -70,12 +71,30 @@ impl Target {
         }
     }
 
+    pub(crate) fn testbed(&self) -> Result<&Hosts> {
+        match self {
+            Target::Own(cluster) => cluster.testbed(),
+            Target::Given(_) => bail!("this scenario starts its own hosts; omit --cluster"),
+        }
+    }
+
     /// Checks that the cluster supports a scenario.
     ///
     /// # Errors
     /// Names the unmet requirement.
     pub fn can(&self, scenario: Scenario) -> Result<()> {
         let namenodes = self.namenodes();
+        if scenario.needs_testbed() {
+            let can_hang = self.testbed()?.disk("namenode-1").is_some();
+            ensure!(
+                can_hang || scenario != Scenario::HangLeaderDisk,
+                "a tmpfs cannot hang; omit --disks"
+            );
+            ensure!(
+                self.datanodes() > 2 && (namenodes > 2 || scenario.hits_datanode()),
+                "this scenario requires at least 3 NameNodes and 3 DataNodes"
+            );
+        }
         if scenario.needs_gateways() {
             ensure!(
                 matches!(self, Target::Own(_)),

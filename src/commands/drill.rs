@@ -264,7 +264,8 @@ async fn drill(
         (_, Some(upgrade)) => Script::Upgrade(upgrade),
         (_, None) => Script::FaultPlan,
     };
-    let testbed = links(args);
+    let needs_testbed = scenarios.iter().any(|s| s.needs_testbed());
+    let testbed = links(args).or(needs_testbed.then(Links::default));
     let report = drill::run_with(&settings, script, engines(args), testbed, tell, stop).await?;
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())

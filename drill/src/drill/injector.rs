@@ -1,5 +1,7 @@
 //! Injects the faults of a scenario or schedule.
 
+mod partial;
+
 use crate::report::Fault;
 use crate::scenario::Scenario;
 use crate::schedule::{FaultPlan, ScheduledFault};
@@ -435,6 +437,12 @@ impl FaultInjector {
             }
             Scenario::KillGateway => self.kill_gateway().await?,
             Scenario::PauseGateway => self.pause_gateway().await?,
+            Scenario::HangLeaderDisk => self.hang_leader_disk().await?,
+            Scenario::HangDatanodeDisk => self.hang_datanode_disk().await?,
+            Scenario::SlowDatanode => self.slow_datanode().await?,
+            Scenario::CutOneWay => self.cut_one_way().await?,
+            Scenario::CutFromDatanodes => self.cut_from_datanodes().await?,
+            Scenario::CutFromClients => self.cut_from_clients().await?,
             Scenario::Random | Scenario::Calm => "no fault".to_owned(),
         })
     }

@@ -3,9 +3,10 @@
 //! A fault returns with all nodes running and all clients mounted.
 
 use super::run::{CLIENTS, DATANODES, Run};
-use super::testbed::{Node, Task};
+use super::testbed::{Node, Task, client_host};
 use super::workload::{WORK_MS, work, work_as, work_without};
 use super::{audit, disks, gateways, members, restore};
+use crate::hosts::PartialFault;
 use anyhow::{Context, Result};
 use futures_util::future::{try_join, try_join_all};
 
@@ -34,6 +35,37 @@ pub const FAULTS: &[Fault] = &[
     ("restart-gateways", |run| Box::pin(gateways::restart(run))),
 ];
 
+/// The faults that need a host for each node.
+pub const PARTIAL_FAULTS: &[Fault] = &[
+    ("hang-disk", |run| {
+        Box::pin(fail_partially(run, PartialFault::HungDisk))
+    }),
+    ("slow-server", |run| {
+        Box::pin(fail_partially(run, PartialFault::SlowLink))
+    }),
+    ("cut-one-way", |run| {
+        Box::pin(fail_partially(run, |server| {
+            let other = run.pick(&other_hosts(run, &server)).unwrap_or_default();
+            match run.one_in(2) {
+                true => PartialFault::OneWayCut(server, other),
+                false => PartialFault::OneWayCut(other, server),
+            }
+        }))
+    }),
+    ("partial-partition", |run| {
+        Box::pin(fail_partially(run, |server| {
+            let mut others = other_hosts(run, &server);
+            let kind = run
+                .pick(&["namenode", "datanode", "client"])
+                .unwrap_or_default();
+            others.retain(|host| host.starts_with(kind));
+            PartialFault::Partition(server, others)
+        }))
+    }),
+];
+
+/// The longest partial failure. Most outlast their detection.
+const PARTIAL_FAILURE_MS: usize = 25_000;
 /// The longest outages: a usual one, and one after which a DataNode counts as dead.
 const OUTAGES_MS: [usize; 3] = [1_500, 1_500, 14_000];
 
@@ -99,6 +131,25 @@ async fn pause_server(run: &Run<'_>) -> Result<()> {
         run.testbed.pause(node, false).await
     };
     during_work(run, fault).await
+}
+
+fn other_hosts(run: &Run<'_>, host: &str) -> Vec<String> {
+    let servers = servers(run).into_iter().map(|node| node.to_string());
+    let all = servers.chain((0..CLIENTS).map(client_host));
+    all.filter(|other| other != host).collect()
+}
+
+/// Injects a partial failure of a random server.
+async fn fail_partially(run: &Run<'_>, fault: impl FnOnce(String) -> PartialFault) -> Result<()> {
+    let node = run.pick(&servers(run)).context("there is no server")?;
+    let fault = fault(node.to_string());
+    let failure = async {
+        run.testbed.tell(&format!("  {fault}"));
+        let _active = run.testbed.inject(&fault)?;
+        run.delay(PARTIAL_FAILURE_MS).await;
+        Ok(())
+    };
+    during_work(run, failure).await
 }
 
 /// Deletes the trash. The blocks of undeleted files must survive that.

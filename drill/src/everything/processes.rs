@@ -6,7 +6,7 @@ use super::testbed::{
     BLOCK_SIZE, CALL_TIMEOUT, Mount, NAMENODES, Node, Task, Testbed, client_host, root_addrs,
 };
 use crate::cluster::{NAMESPACE_PORT, Plan};
-use crate::hosts::{Hosts, Links};
+use crate::hosts::{ActiveFault, Hosts, Links, PartialFault};
 use crate::{Engines, Port, Process, eventually, mounted};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
@@ -299,6 +299,17 @@ impl Testbed for Processes {
                 .with_context(|| format!("{node} is not running"))?;
             process.signal(if paused { Signal::STOP } else { Signal::CONT })
         })
+    }
+
+    fn has_hosts(&self) -> bool {
+        self.hosts.is_some()
+    }
+
+    fn inject(&self, fault: &PartialFault) -> Result<ActiveFault> {
+        self.hosts
+            .as_ref()
+            .context("there are no hosts")?
+            .inject(fault)
     }
 
     fn erase(&self, node: Node) -> Task<'_, ()> {

@@ -1,6 +1,7 @@
 //! What the mix needs from its environment: servers, their disks, and mounts.
 
-use anyhow::Result;
+use crate::hosts::{ActiveFault, PartialFault};
+use anyhow::{Result, bail};
 use boomfs_io::Io;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -66,6 +67,17 @@ pub trait Testbed {
     fn crash(&self, node: Node) -> Task<'_, ()>;
     /// Suspends or resumes a running node.
     fn pause(&self, node: Node, paused: bool) -> Task<'_, ()>;
+    /// Whether every node and client has its own host, which has its name.
+    fn has_hosts(&self) -> bool {
+        false
+    }
+    /// Starts a partial failure.
+    ///
+    /// # Errors
+    /// There are no hosts.
+    fn inject(&self, fault: &PartialFault) -> Result<ActiveFault> {
+        bail!("{fault:?} requires separate hosts")
+    }
     /// Empties the disk of a stopped node.
     fn erase(&self, node: Node) -> Task<'_, ()>;
     /// Takes an atomic snapshot of a node's disk. It replaces any snapshot of that name.

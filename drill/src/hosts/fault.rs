@@ -1,5 +1,7 @@
 //! Faults after which a host still runs and answers. Real and simulated testbeds implement the same ones.
 
+use std::fmt;
+
 /// Bits per second of a slow link.
 pub const SLOW_RATE: u64 = 1_000_000;
 
@@ -14,6 +16,19 @@ pub enum PartialFault {
     OneWayCut(String, String),
     /// The host is partitioned from these, and from no others.
     Partition(String, Vec<String>),
+}
+
+impl fmt::Display for PartialFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PartialFault::HungDisk(host) => write!(f, "hang the disk of {host}"),
+            PartialFault::SlowLink(host) => write!(f, "limit the link of {host}"),
+            PartialFault::OneWayCut(from, to) => write!(f, "drop the packets from {from} to {to}"),
+            PartialFault::Partition(host, others) => {
+                write!(f, "partition {host} from {}", others.join(", "))
+            }
+        }
+    }
 }
 
 /// A fault in effect. Dropping it ends the fault, so an interrupted drill leaves no frozen filesystem.

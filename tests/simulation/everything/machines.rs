@@ -5,7 +5,10 @@ use crate::engines;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{BackupStream, Client, Config};
 use boomfs_datanode::DataNode;
-use boomfs_drill::everything::testbed::{BLOCK_SIZE, Mount, Node, Task, Testbed, root_addrs};
+use boomfs_drill::everything::testbed::{
+    BLOCK_SIZE, Mount, Node, Task, Testbed, client_host, root_addrs,
+};
+use boomfs_drill::hosts::{ActiveFault, PartialFault, SLOW_RATE};
 use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
@@ -154,6 +157,26 @@ impl Testbed for Machines {
         Box::pin(async { Ok(()) })
     }
 
+    fn has_hosts(&self) -> bool {
+        true
+    }
+
+    fn inject(&self, fault: &PartialFault) -> Result<ActiveFault> {
+        let (world, fault) = (self.world.clone(), fault.clone());
+        let set = move |on: bool| match &fault {
+            PartialFault::HungDisk(host) => world.hang_disk(host, on),
+            PartialFault::SlowLink(host) => world.set_link_rate(host, on.then_some(SLOW_RATE / 8)),
+            PartialFault::OneWayCut(from, to) => world.cut(from, to, on),
+            PartialFault::Partition(host, others) => others
+                .iter()
+                .for_each(|other| world.partition(host, other, on)),
+        };
+        set(true);
+        let mut active = ActiveFault::default();
+        active.on_end(move || set(false));
+        Ok(active)
+    }
+
     fn erase(&self, node: Node) -> Task<'_, ()> {
         self.world.crash_and_lose_disk(&node.to_string());
         Box::pin(async { Ok(()) })
@@ -218,7 +241,7 @@ impl Testbed for Machines {
 
     fn mount(&self, client: usize, delegate_all: bool) -> Task<'_, Rc<dyn Mount>> {
         Box::pin(async move {
-            let host = format!("client-{client}");
+            let host = client_host(client);
             let mount = SimulatedMount::start(&self.world, host, root_addrs(self), delegate_all);
             Ok(Rc::new(mount.await?) as Rc<dyn Mount>)
         })
