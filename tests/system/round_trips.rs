@@ -25,7 +25,7 @@ fn requests(mount: &Path) -> Result<[u64; 2]> {
 fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
-    // Cached names do not expire, so the counts do not depend on timing.
+    // Cached names do not expire.
     let up = Up::start(&env, &["--namenodes", "1", "-o", "attr_timeout=3600"])?;
     up.boomfs(&["fs", "mkdir", "/d"])?;
     // In a process of its own: another test's child would inherit an open file, and its flush would repeat a commit.
@@ -41,25 +41,42 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         let row = up.boomfs(&["query", "--json", "? r(N) :- sys_counter(\"commands\", N);"])?;
         Ok(serde_json::from_str::<Value>(&row)?["N"].as_u64().unwrap())
     };
-    let costs = [
+    let without_contents = [
         ("create_file $D/empty", [2, 1]),
         ("chmod_file $D/empty", [1, 0]),
         ("rename_file $D/empty $D/moved", [1, 1]),
         ("unlink_file $D/moved", [1, 0]),
+    ];
+    let with_contents = [
         ("write_file $D/full", [4, 1]),
         // After a file with contents, `Create` also allocates a block.
         ("write_file $D/next", [3, 1]),
         ("create_file $D/unused", [2, 1]),
     ];
-    for (name, expected) in costs {
-        let (before, received) = (requests(&up.mount)?, logged()?);
-        call(name)?;
-        let after = requests(&up.mount)?;
-        assert_eq!([0, 1].map(|at| after[at] - before[at]), expected, "{name}");
-        assert_eq!(logged()? - received, expected[0], "{name}");
+    // The machine can add requests, but never save one: the client resends a command while the NameNode stalls, and the
+    // kernel looks up a name that it has evicted. The cost of a call is therefore its minimum over several rounds.
+    const ROUNDS: usize = 3;
+    for costs in [&without_contents[..], &with_contents] {
+        let mut least = vec![[u64::MAX; 3]; costs.len()];
+        for round in 0..ROUNDS {
+            for ((name, _), least) in costs.iter().zip(&mut least) {
+                let (before, received) = (requests(&up.mount)?, logged()?);
+                call(&name.replace("$D/", &format!("$D/{round}")))?;
+                let after = requests(&up.mount)?;
+                *least = [
+                    after[0] - before[0],
+                    after[1] - before[1],
+                    logged()? - received,
+                ]
+                .min(*least);
+            }
+        }
+        for (&(name, [commands, reads]), least) in costs.iter().zip(least) {
+            assert_eq!(least, [commands, reads, commands], "{name}");
+        }
     }
     let blocks = up.boomfs(&["query", "--json", "? block(Block);"])?;
-    assert_eq!(blocks.lines().count(), 2, "{blocks}");
+    assert_eq!(blocks.lines().count(), 2 * ROUNDS, "{blocks}");
     up.stop()
 }
 
