@@ -22,6 +22,8 @@ const GOLDEN: &str = include_str!("golden.txt");
 mod gateways;
 #[path = "golden/gateways_level2.rs"]
 mod gateways_level2;
+#[path = "golden/health.rs"]
+mod health;
 #[path = "golden/level1.rs"]
 mod level1;
 #[path = "golden/members.rs"]
@@ -699,6 +701,7 @@ fn bytes_of_every_message() {
     observers::messages(&mut book);
     gateways_level2::messages(&mut book);
     snapshots::messages(&mut book);
+    health::messages(&mut book);
     let text = book
         .lines
         .iter()
