@@ -79,18 +79,22 @@ struct Started<'a> {
 
 impl Fetch<'_> {
     /// Reads a range, up to the end of the file. Holes read as zeros.
-    pub async fn range(mut self, range: Range<u64>) -> Result<Bytes, Error> {
+    pub async fn range(mut self, whole: Range<u64>) -> Result<Bytes, Error> {
         let (io, layout) = (&self.meta.io, self.layout);
         let what = Subject::ino("read", layout.ino);
         let mut backoff = Backoff::new();
         let mut wrong_rounds = 0;
         let mut why = String::new();
         let mut asked_again = false;
+        // A retry continues after these bytes, because a long read can outlast its block access tokens.
+        let mut gathered = BytesMut::new();
         loop {
+            let before = gathered.len();
+            let range = whole.start + before as u64..whole.end;
             let locations = self.locations(&range).await?;
             let end = range.end.min(locations.size);
             if range.start >= end {
-                return Ok(Bytes::new());
+                return Ok(gathered.freeze());
             }
             let is_lost =
                 |(from, len): &&(u64, u64)| *from < end && range.start < from.saturating_add(*len);
@@ -105,15 +109,20 @@ impl Fetch<'_> {
                 return Err(Error::data(errno::EIO, what, why));
             }
             let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
-            let gathered = self.gather(&locations, range.start..end).await;
+            let outcome = self
+                .gather(&locations, range.start..end, &mut gathered)
+                .await;
             drop(permit);
-            let failed = match gathered {
+            let failed = match outcome {
                 Ok(bytes) => return Ok(bytes),
                 Err(failed) => failed,
             };
             layout.expire();
             if failed.expired || self.writer.is_some_and(LocalBlocks::follows_moves) {
                 self.renew_tokens(&range).await?;
+            }
+            if gathered.len() > before {
+                wrong_rounds = 0;
             }
             wrong_rounds += u32::from(failed.all_answered);
             // A round that the deadline interrupted has less useful errors than the previous one.
@@ -177,12 +186,13 @@ impl Fetch<'_> {
         Ok(())
     }
 
+    /// Returns `gathered` followed by the range. After an error, `gathered` also has the part that was read.
     async fn gather(
         &mut self,
         locations: &Locations,
         range: Range<u64>,
+        gathered: &mut BytesMut,
     ) -> Result<Bytes, NoReplica> {
-        let mut gathered = BytesMut::new();
         let mut at = range.start;
         while at < range.end {
             let block_start = at - at % locations.block_size;
@@ -201,7 +211,7 @@ impl Fetch<'_> {
                 let end = data_end.min(at + MAX_READ);
                 let began_ns = self.pool.io.mono_ns();
                 let bytes = self.any_replica(block, at - block_start, end - at).await?;
-                if at == range.start && end == range.end {
+                if gathered.is_empty() && end == range.end {
                     return Ok(bytes);
                 }
                 gathered.extend_from_slice(&bytes);
@@ -214,7 +224,7 @@ impl Fetch<'_> {
                 at = block_end;
             }
         }
-        Ok(gathered.freeze())
+        Ok(std::mem::take(gathered).freeze())
     }
 
     /// Reads from the first replica that returns valid data.
