@@ -162,7 +162,7 @@ pub const APPEND_POLL: Duration = Duration::from_secs(1);
 pub const APPEND_POLLS: u32 = 5;
 
 /// The first flush of a file up to this size sends it in a bundle.
-pub const WHOLE_FILE: u64 = 60 << 10;
+pub const WHOLE_FILE: u64 = CLOSING_BYTES;
 /// Maximum number of blocks per bundle.
 pub const BUNDLE: usize = 128;
 /// Bundles in flight to the same set of DataNodes.
