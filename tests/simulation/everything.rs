@@ -92,6 +92,14 @@ fn synced_data_survives_all_features_and_faults() -> Result<()> {
 }
 
 #[test]
+fn partial_failures_lose_no_synced_data() -> Result<()> {
+    let mut settings = settings(5, "hang-disk,slow-server,cut-one-way,partial-partition");
+    settings.length = Length::Rounds(4);
+    assert_eq!(simulate(&settings).1?.faults.len(), 4);
+    Ok(())
+}
+
+#[test]
 fn a_seed_replays_exactly() -> Result<()> {
     let mut settings = settings(1, "crash-client");
     settings.length = Length::Rounds(1);

@@ -25,6 +25,7 @@ mod membership_changes;
 mod model_client;
 mod mutated_input;
 mod overload;
+mod partial_failures;
 mod partitions;
 mod paths;
 mod publishing;

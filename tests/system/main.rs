@@ -63,6 +63,7 @@ mod shared_writers;
 mod shortage;
 mod snapshots;
 mod sparse_files;
+mod testbed;
 mod text_encodings;
 mod trash;
 mod trees;

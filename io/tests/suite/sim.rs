@@ -460,3 +460,38 @@ fn clock_drift_affects_all_clocks_and_timers() {
         assert_eq!(fair.mono_ns() - b, 3_000_000_000);
     });
 }
+
+#[test]
+fn a_stream_keeps_the_end_of_a_large_write_until_it_is_flushed() {
+    simulate(1, async |world, io| {
+        let listener = world.node("s").listen("s:1").await.unwrap();
+        let mut sender = connect(&io).await;
+        let (mut receiver, _) = listener.accept().await.unwrap();
+        let mut bytes = vec![0; boomfs_io::sim::STREAM_BUFFER + 1];
+        sender.write_all(&bytes).await.unwrap();
+        let mut read = std::pin::pin!(receiver.read_exact(&mut bytes));
+        assert!(io.timeout(SOON, &mut read).await.is_err());
+        sender.flush().await.unwrap();
+        io.timeout(SOON, read).await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn an_idle_timeout_counts_from_the_last_progress() {
+    simulate(1, async |world, io| {
+        let steps = std::cell::Cell::new(0);
+        let work = async {
+            for step in 1..=5 {
+                io.sleep(ms(900)).await;
+                steps.set(step);
+            }
+            std::future::pending::<()>().await;
+        };
+        assert!(
+            io.idle_timeout(ms(1_000), || steps.get(), work)
+                .await
+                .is_err()
+        );
+        assert!((ms(5_500)..ms(5_520)).contains(&world.elapsed()));
+    });
+}

@@ -61,7 +61,7 @@ fn trimming_that_counts_a_crashed_datanode_is_found() -> Result<()> {
         fault: "lose-datanode",
         replication: 2,
         symptom: "synced data",
-        seed: 2,
+        seed: 5,
     }
     .is_killed()
 }
@@ -76,7 +76,7 @@ fn truncation_for_an_outdated_directory_is_found() -> Result<()> {
         fault: "outdated-copy",
         replication: 1,
         symptom: "synced data",
-        seed: 2,
+        seed: 1,
     }
     .is_killed()
 }
@@ -97,7 +97,7 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
         fault: "restore-twice",
         replication: 1,
         symptom: "synced data",
-        seed: 8,
+        seed: 12,
     }
     .is_killed()
 }
@@ -128,7 +128,7 @@ fn a_write_to_a_block_of_a_snapshot_is_found() -> Result<()> {
         fault: "crash-client",
         replication: 1,
         symptom: ".snapshot/",
-        seed: 1,
+        seed: 2,
     }
     .is_killed()
 }
