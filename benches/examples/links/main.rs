@@ -1,0 +1,35 @@
+//! Measures a default cluster on the multi-host testbed. Requires root.
+//!
+//! `links BOOMFS throughput MBIT RTT_MS` compares it with MooseFS and iperf3 on the same hosts.
+//! `links BOOMFS degraded MBIT RTT_MS` measures latency while one of four DataNodes is hung or slow.
+#![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
+
+mod degraded;
+mod moosefs;
+mod setup;
+mod throughput;
+
+use anyhow::{Result, bail};
+use boomfs_drill::hosts::Links;
+use setup::Setup;
+use std::time::Duration;
+
+const USAGE: &str = "usage: links BOOMFS throughput|degraded MBIT RTT_MS";
+
+fn main() -> Result<()> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [binary, mode, mbit, rtt] = args.as_slice() else {
+        bail!(USAGE);
+    };
+    let links = Links {
+        rate: Some(mbit.parse::<u64>()? * 1_000_000),
+        round_trip: Duration::from_millis(rtt.parse()?),
+        loss: 0.0,
+    };
+    println!("{mbit} Mbit/s, {rtt} ms added to a round trip");
+    match mode.as_str() {
+        "throughput" => throughput::run(&mut Setup::start(binary, 3, links)?),
+        "degraded" => degraded::run(|| Setup::start(binary, 4, links)),
+        _ => bail!(USAGE),
+    }
+}
