@@ -8,6 +8,7 @@ pub mod locks;
 pub mod opens;
 mod prefetch;
 pub mod read;
+mod readahead;
 pub mod table;
 pub mod tasks;
 mod write;

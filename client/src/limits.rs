@@ -259,8 +259,8 @@ pub const LAYOUT_AGE: Duration = Duration::from_secs(3);
 pub const LAYOUT_BLOCKS: u64 = 16;
 /// Size of a readahead window, in bytes.
 pub const WINDOW: u64 = 1 << 20;
-/// Readahead windows in flight per reader.
-pub const WINDOWS_AHEAD: u64 = 4;
+/// Windows that are fetched ahead of a reader.
+pub const WINDOWS_AHEAD: u64 = 5;
 /// A fetch that takes less may consist of latency alone, so it does not show that the link is slow.
 pub const QUICK_FETCH: Duration = Duration::from_millis(200);
 /// Bytes of readahead of all readers of a client.
@@ -269,8 +269,6 @@ pub const READAHEAD_BYTES: usize = 128 << 20;
 pub const PREFETCH_BYTES: u64 = 128 << 10;
 /// Files that are being prefetched, or have been and are not read yet.
 pub const PREFETCHED_FILES: usize = 256;
-/// Readahead windows cached per reader.
-pub const WINDOWS_KEPT: usize = 8;
 /// A read fails after this many rounds in which every replica returned an error or corrupt data.
 pub const READ_ROUNDS: u32 = 3;
 
