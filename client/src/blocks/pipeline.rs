@@ -49,6 +49,8 @@ pub struct Pipeline {
     pub members: Vec<NodeAddr>,
     /// Existing data was overwritten under the current generation.
     pub has_overwritten: bool,
+    /// The last packet of a stream ended at the end of the block.
+    pub is_filled: bool,
     /// A generation that was reserved ahead of its use, with the monotonic time of that in ns.
     pub reserved: Option<(u64, LocatedBlock)>,
 }
@@ -117,6 +119,7 @@ impl Pipeline {
                         block_start,
                         members: joined.cloned().collect(),
                         has_overwritten: false,
+                        is_filled: false,
                         reserved: None,
                     };
                     return (Some(pipeline), errors);

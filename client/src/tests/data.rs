@@ -686,3 +686,20 @@ fn unsynced_data_of_removed_files_is_not_awaited() {
         assert_eq!(closed(), 0);
     });
 }
+
+#[test]
+fn a_block_that_a_stream_fills_is_finalized_while_the_file_is_open() {
+    writing(1, 3, 3 << 20, async |fake, _, writer| {
+        let bytes = pattern(1, 3 << 20);
+        writer.write_at(0, bytes.clone()).await.unwrap();
+        writer.flush().await.unwrap();
+        let state = fake.state();
+        let replicas = state.nodes.values().flat_map(|node| node.replicas.values());
+        assert_eq!(
+            replicas
+                .filter(|replica| replica.finished && replica.data == bytes)
+                .count(),
+            3
+        );
+    });
+}

@@ -33,7 +33,7 @@ impl Writer {
 
     /// Closes a pipeline, which finalizes its replicas. If a member fails, the rest are closed under a new generation.
     /// If that fails too, the NameNode repairs the block: its bytes were already acknowledged.
-    async fn close_pipeline(&self, sender: &mut Sender, cached: Cached) {
+    pub(super) async fn close_pipeline(&self, sender: &mut Sender, cached: Cached) {
         let pool = &self.pool;
         let block_start = cached.pipeline.block_start;
         if cached.pipeline.has_overwritten {

@@ -107,6 +107,9 @@ impl Writer {
             }
         }
         self.buffer_space.notify_waiters();
+        if let Some(filled) = sender.take_cached(|cached| cached.pipeline.is_filled) {
+            self.close_pipeline(sender, filled).await;
+        }
         sent
     }
 

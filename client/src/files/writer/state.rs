@@ -205,11 +205,10 @@ impl WriterState {
         Some(taken)
     }
 
-    /// Takes the next full packet if it lies in this block. The one that fills the block is left, because it closes the
-    /// pipeline.
+    /// Takes the next full packet if it lies in this block.
     pub fn take_following(&mut self, block_start: u64) -> Option<Packet> {
         let end = self.dirty.next_full_end()?;
-        let is_inside = end > block_start && end - block_start < self.block_size;
+        let is_inside = end > block_start && end - block_start <= self.block_size;
         is_inside.then(|| self.take(0, true))?
     }
 

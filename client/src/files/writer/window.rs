@@ -23,6 +23,7 @@ struct Queue {
     /// The end of the block's data in the file, including the packets that were sent.
     end: u64,
     has_overwritten: bool,
+    is_filled: bool,
 }
 
 impl Writer {
@@ -45,6 +46,7 @@ impl Writer {
                         .get(&block_start)
                         .map_or(0, |block| block.at.length),
                 has_overwritten: pipeline.has_overwritten,
+                is_filled: false,
             }
         };
         // The writer has failed, and dropped its data.
@@ -57,7 +59,8 @@ impl Writer {
             queue: Mutex::new(queue),
         };
         let outcome = pipeline.stream(&window, deadline).await;
-        pipeline.has_overwritten = window.queue.lock().has_overwritten;
+        let queue = window.queue.lock();
+        (pipeline.has_overwritten, pipeline.is_filled) = (queue.has_overwritten, queue.is_filled);
         outcome
     }
 }
@@ -81,6 +84,7 @@ impl InFlight<'_> {
             queue.has_overwritten |= *offset < queue.end;
             queue.end = queue.end.max(*offset + bytes.len() as u64);
             *offset -= self.block_start;
+            queue.is_filled = *offset + bytes.len() as u64 == self.writer.block_size;
         }
         Some(packet)
     }
