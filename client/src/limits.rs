@@ -266,7 +266,7 @@ pub const QUICK_FETCH: Duration = Duration::from_millis(200);
 /// Bytes of readahead of all readers of a client.
 pub const READAHEAD_BYTES: usize = 128 << 20;
 /// The largest file that is prefetched, in bytes.
-pub const PREFETCH_BYTES: u64 = 128 << 10;
+pub const PREFETCH_BYTES: u64 = WINDOW;
 /// Files that are being prefetched, or have been and are not read yet.
 pub const PREFETCHED_FILES: usize = 256;
 /// A read fails after this many rounds in which every replica returned an error or corrupt data.

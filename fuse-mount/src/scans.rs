@@ -7,6 +7,12 @@ use std::collections::HashMap;
 const CAPACITY: usize = 65_536;
 /// The most files that are read ahead of a scan.
 const MAX_AHEAD: usize = 16;
+/// The most bytes. A slow link must deliver them before they expire.
+const MAX_BYTES_AHEAD: u64 = 2 << 20;
+/// A file of up to this size is worth prefetching even for a program that reads only its start.
+const SMALL: u64 = 128 << 10;
+/// A file of up to this size is prefetched if the previous one above [`SMALL`] was read to its end.
+const MEDIUM: u64 = 1 << 20;
 
 /// A file as it was listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +38,9 @@ pub(crate) struct Scans {
     /// How far to read ahead. It grows with each expected read and halves with any other, so it survives the step to
     /// another directory.
     depth: usize,
+    /// The last file above [`SMALL`] whose start was read, until its end is read too.
+    unfinished: Option<Listed>,
+    reads_whole_files: bool,
 }
 
 impl Scans {
@@ -57,9 +66,35 @@ impl Scans {
         }
     }
 
-    /// Records a read of the start of a file, and returns the files to prefetch.
-    pub(crate) fn read(&mut self, ino: Ino) -> Vec<Listed> {
+    /// The size of the largest file that is worth prefetching now.
+    pub(crate) fn max_prefetch(&self) -> u64 {
+        if self.reads_whole_files {
+            MEDIUM
+        } else {
+            SMALL
+        }
+    }
+
+    /// Records a read, and returns the files to prefetch.
+    pub(crate) fn read(&mut self, ino: Ino, offset: u64, len: u64) -> Vec<Listed> {
+        let due = if offset == 0 {
+            self.begin(ino)
+        } else {
+            Vec::new()
+        };
+        let is_finished =
+            |file: &mut Listed| file.ino == ino && offset.saturating_add(len) >= file.size;
+        self.reads_whole_files |= self.unfinished.take_if(is_finished).is_some();
+        due
+    }
+
+    fn begin(&mut self, ino: Ino) -> Vec<Listed> {
         let position = self.files.remove(&ino);
+        self.reads_whole_files &= position.is_some() && self.unfinished.is_none();
+        self.unfinished = position
+            .as_ref()
+            .map(|position| position.file)
+            .filter(|file| file.size > SMALL);
         self.depth = match &position {
             Some(position) if position.is_expected => (self.depth + 2).min(MAX_AHEAD),
             _ => self.depth / 2,
@@ -68,7 +103,7 @@ impl Scans {
         if let Some(position) = next.and_then(|ino| self.files.get_mut(&ino)) {
             position.is_expected = true;
         }
-        let mut due = Vec::new();
+        let (mut due, mut bytes, max_size) = (Vec::new(), 0, self.max_prefetch());
         for distance in 0..self.depth {
             let Some(position) = next.and_then(|ino| self.files.get_mut(&ino)) else {
                 break;
@@ -77,8 +112,14 @@ impl Scans {
             if due.is_empty() && distance > self.depth / 2 {
                 break;
             }
-            if !std::mem::replace(&mut position.is_prefetched, true) {
-                due.push(position.file);
+            if position.file.size <= max_size {
+                bytes += position.file.size;
+                if bytes > MAX_BYTES_AHEAD {
+                    break;
+                }
+                if !std::mem::replace(&mut position.is_prefetched, true) {
+                    due.push(position.file);
+                }
             }
             next = position.next;
         }
@@ -95,13 +136,23 @@ mod tests {
     /// Lists 1,000 files in directories of `size`, and reads them in this order. Returns how many of the reads were
     /// prefetched, and how many files were in all.
     fn scan(size: usize, order: impl Iterator<Item = usize>) -> (usize, usize) {
+        scan_files(size, order, 1, 1)
+    }
+
+    /// Like [`scan`], and reads `len` bytes of files of `bytes`.
+    fn scan_files(
+        size: usize,
+        order: impl Iterator<Item = usize>,
+        bytes: u64,
+        len: u64,
+    ) -> (usize, usize) {
         let mut entries: Vec<Entry> = (0..1000).map(entry).collect();
-        entries.iter_mut().for_each(|entry| entry.attr.size = 1);
+        entries.iter_mut().for_each(|entry| entry.attr.size = bytes);
         let (mut scans, mut prefetched, mut hits) = (Scans::default(), HashSet::new(), 0);
         entries.chunks(size).for_each(|page| scans.listed(page));
         for ino in order.map(|at| entries[at].attr.ino) {
             hits += usize::from(prefetched.contains(&ino));
-            for file in scans.read(ino) {
+            for file in scans.read(ino, 0, len) {
                 assert!(prefetched.insert(file.ino), "{file:?} twice");
             }
         }
@@ -112,6 +163,12 @@ mod tests {
     fn a_scan_misses_only_the_first_file_of_later_directories() {
         assert_eq!(scan(1000, 0..1000), (998, 998));
         assert_eq!(scan(10, 0..1000), (899, 899));
+    }
+
+    #[test]
+    fn medium_files_are_prefetched_only_for_a_program_that_reads_them_whole() {
+        assert_eq!(scan_files(1000, 0..100, 400_000, 400_000), (98, 103));
+        assert_eq!(scan_files(1000, 0..100, 400_000, 4096), (0, 0));
     }
 
     #[test]

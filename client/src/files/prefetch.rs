@@ -26,6 +26,7 @@ struct Prefetch {
     contents: u64,
     size: u64,
     asked_ns: u64,
+    unread: u64,
     outcome: watch::Receiver<Outcome>,
 }
 
@@ -68,6 +69,7 @@ impl Prefetches {
             contents,
             size,
             asked_ns,
+            unread: size,
             outcome,
         };
         files.insert(ino, prefetch);
@@ -96,8 +98,11 @@ impl Prefetches {
     ) -> Option<Result<Bytes, Error>> {
         let mut prefetch = {
             let mut files = self.files.lock();
-            let prefetch = files.get(&ino)?.clone();
-            if range.end >= prefetch.size {
+            let prefetch = files.get_mut(&ino)?;
+            // The kernel's reads of one file arrive in any order.
+            prefetch.unread = prefetch.unread.saturating_sub(range.end - range.start);
+            let prefetch = prefetch.clone();
+            if prefetch.unread == 0 {
                 files.remove(&ino);
             }
             prefetch

@@ -92,7 +92,10 @@ impl State {
     ) -> Result<FopenFlags, Errno> {
         let truncate = file.opened.truncate;
         let only_reads = !truncate && !file.opened.write;
-        if only_reads && let Some(told) = self.inodes.last_reported(file.ino) {
+        if only_reads
+            && let Some(told) = self.inodes.last_reported(file.ino)
+            && told.size <= self.scans().max_prefetch()
+        {
             self.prefetch(file.ino, told.contents, told.size);
         }
         let mut attr = match truncate {
@@ -307,8 +310,8 @@ impl State {
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
         self.inodes.reading(file.ino);
-        if offset == 0 && !file.opened.write {
-            let next = self.scans().read(file.ino);
+        if !file.opened.write {
+            let next = self.scans().read(file.ino, offset, size as u64);
             for file in next {
                 self.prefetch(file.ino, file.contents, file.size);
             }
