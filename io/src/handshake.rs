@@ -1,6 +1,7 @@
 //! The authentication handshake of a new connection.
 
 use crate::net::{PeerAuth, Stream, StreamInner};
+use crate::tls_socket::{TlsSocket, WRITE_BYTES};
 use crate::trust::{Fingerprint, Keys, Principal, server_name};
 use rustls::{AlertDescription, CertificateError};
 use std::sync::Arc;
@@ -59,7 +60,11 @@ async fn connect_tls<T: AsyncRead + AsyncWrite + Unpin>(
     part: &str,
 ) -> io::Result<(PeerAuth, Box<TlsStream<T>>)> {
     let connector = TlsConnector::from(Arc::clone(&keys.held().client));
-    let tls = connector.connect(server_name(part)?, transport).await;
+    let tls = connector
+        .connect_with(server_name(part)?, transport, |tls| {
+            tls.set_buffer_limit(Some(WRITE_BYTES))
+        })
+        .await;
     let tls = TlsStream::from(tls.map_err(explain_failure)?);
     Ok((peer_auth(&tls), Box::new(tls)))
 }
@@ -73,7 +78,7 @@ pub(crate) async fn connect(
 ) -> io::Result<Stream> {
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
-            let (peer_auth, tls) = connect_tls(tcp, keys, part).await?;
+            let (peer_auth, tls) = connect_tls(TlsSocket { tcp }, keys, part).await?;
             Ok(Stream::new(StreamInner::Tls(tls), peer_auth))
         }
         StreamInner::Tunnel(pipe) if !is_simulated => {
@@ -112,7 +117,11 @@ pub(crate) async fn accept(stream: Stream, keys: &Keys) -> io::Result<Stream> {
             if tcp.peek(&mut first).await? == 1 && first != [CLIENT_HELLO] {
                 return Ok(Stream::new(StreamInner::Real(tcp), PeerAuth::InClear));
             }
-            let tls = TlsAcceptor::from(Arc::clone(server)).accept(tcp).await;
+            let tls = TlsAcceptor::from(Arc::clone(server))
+                .accept_with(TlsSocket { tcp }, |tls| {
+                    tls.set_buffer_limit(Some(WRITE_BYTES))
+                })
+                .await;
             let tls = TlsStream::from(tls.map_err(explain_failure)?);
             let peer_auth = peer_auth(&tls);
             Ok(Stream::new(StreamInner::Tls(Box::new(tls)), peer_auth))

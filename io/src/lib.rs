@@ -29,6 +29,7 @@ mod task;
 mod task_thread;
 #[doc(hidden)]
 pub mod text;
+mod tls_socket;
 pub mod trust;
 mod unauthenticated;
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! The socket interface of the real and simulated backends.
 
 use crate::meter::Meter;
+use crate::tls_socket::TlsSocket;
 use crate::trust::{Fingerprint, Principal, fingerprint};
 use crate::{real, sim};
 use std::fmt::Debug;
@@ -95,7 +96,7 @@ pub struct Stream {
 #[derive(Debug)]
 pub(crate) enum StreamInner {
     Real(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<TlsSocket>>),
     Sim(sim::SimStream),
     /// The bytes pass through another connection.
     Tunnel(Box<dyn Duplex>),
@@ -207,7 +208,7 @@ impl Stream {
         let ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         let tcp = match &self.inner {
             StreamInner::Real(s) => s,
-            StreamInner::Tls(s) => s.get_ref().0,
+            StreamInner::Tls(s) => &s.get_ref().0.tcp,
             StreamInner::Sim(_) | StreamInner::Tunnel(_) => return Ok(()),
         };
         Ok(rustix::net::sockopt::set_tcp_user_timeout(tcp, ms)?)
@@ -231,7 +232,7 @@ impl Stream {
     pub fn peer_addr(&self) -> String {
         let tcp = match &self.inner {
             StreamInner::Real(s) => s,
-            StreamInner::Tls(s) => s.get_ref().0,
+            StreamInner::Tls(s) => &s.get_ref().0.tcp,
             StreamInner::Sim(s) => return s.peer_addr(),
             StreamInner::Tunnel(_) => return String::new(),
         };
