@@ -31,7 +31,7 @@ pub(super) const PACKET: Duration = Duration::from_secs(10);
 
 /// A replica is synced whenever so many consecutive bytes have arrived. The disk then works while the client sends, and
 /// little is left for the sync at the end of the block.
-const SYNC_BEHIND: u64 = 8 << 20;
+const SYNC_BEHIND: u64 = 4 << 20;
 
 type Failed = Vec<(NodeId, Failure)>;
 
