@@ -97,8 +97,17 @@ pub(crate) async fn store(
     };
     let deadline = within(PACKET, Duration::from_secs(2), rest.len());
     let here = async {
+        let is_arriving = !is_copy && request.body.complete().is_none();
+        let first = request.blocks.first().filter(|_| is_arriving);
+        let preparing = first.map(|new| boomfs_io::spawn(prepare(context.clone(), new.clone())));
         let filled = request.filled(context).await?;
-        let made = detached(make(context.clone(), filled, sync, is_copy));
+        let making = make(context.clone(), filled, sync, is_copy);
+        let made = detached(async move {
+            if let Some(preparing) = preparing {
+                let _ = preparing.await;
+            }
+            making.await
+        });
         Res::Ok(context.io.timeout(deadline, made).await)
     };
     let behind = async { Ok(forward(context, &request, &rest, deadline).await) };
@@ -116,6 +125,13 @@ pub(crate) async fn store(
         }
     }
     Ok(FromDataNode::Stored { failed })
+}
+
+/// Creates a replica while its data arrives. The report lets the NameNode delete it if the data never does.
+async fn prepare(context: Arc<Context>, new: NewBlock) {
+    if let Some(info) = context.store.prepare(&new).await {
+        context.reporter.changed(info);
+    }
 }
 
 /// Stores the blocks locally and reports them to the leader before returning.

@@ -11,7 +11,7 @@ use super::{Retired, Store, new_header};
 use crate::errno::{EAGAIN, EEXIST, Res, fail};
 use crate::metrics::{add, count};
 use crate::mutex::lock;
-use boomfs_wire::{BlockId, Failure, NewBlock};
+use boomfs_wire::{BlockId, Failure, NewBlock, ReplicaInfo};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,6 +32,26 @@ impl Store {
             }
         }
         failed
+    }
+
+    /// Creates the empty replica of a new block that is too large for the journal. [`Store::put_new`] fills it, and
+    /// reports any error.
+    pub async fn prepare(&self, new: &NewBlock) -> Option<ReplicaInfo> {
+        if chunks_of(new.length) <= MAX_JOURNALED {
+            return None;
+        }
+        self.shared.check().ok()?;
+        let _turn = self.turn(new.block).await;
+        if self.get(new.block).is_ok() {
+            return None;
+        }
+        let replica = self
+            .make(new.block, new.generation, new.block_size)
+            .await
+            .ok()?;
+        let info = replica.info();
+        lock(&self.index).insert(new.block, Arc::new(replica));
+        info
     }
 
     /// Durably creates replicas of small blocks that have none here. Returns the failures.

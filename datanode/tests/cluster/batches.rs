@@ -1,26 +1,30 @@
-//! Re-replication of small replicas in batches.
+//! Replicas that arrive whole: new ones, and copies in batches.
 
 use crate::peers::*;
 use boomfs_wire::*;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-async fn store(cluster: &Cluster, node: usize, block: u64, generation: u64, data: &[u8]) {
+fn request(cluster: &Cluster, node: usize, block: u64, generation: u64, data: &[u8]) -> ToDataNode {
     let new = NewBlock {
         block: BlockId(block),
         generation: Generation(generation),
         block_size: SIZE,
         length: data.len() as u64,
-        checksums: vec![crc32c::crc32c(data)],
+        checksums: data.chunks(CHUNK).map(crc32c::crc32c).collect(),
         grant: None,
     };
-    let message = ToDataNode::Store {
+    ToDataNode::Store {
         cluster: CLUSTER,
         node: cluster.addrs[node].node,
         rest: Vec::new(),
         blocks: vec![new],
         sync: true,
-    };
+    }
+}
+
+async fn store(cluster: &Cluster, node: usize, block: u64, generation: u64, data: &[u8]) {
+    let message = request(cluster, node, block, generation, data);
     let mut client = PeerConnection::to(&cluster.io, &cluster.addrs[node].addr).await;
     let (answer, _) = client.ask(message, data).await;
     assert_eq!(answer, FromDataNode::Stored { failed: Vec::new() });
@@ -65,6 +69,32 @@ fn small_copies_share_syncs_and_a_stale_replica_is_replaced() {
         assert_eq!(cluster.namenode.replica(2), Some((2, 1000)));
         let mut reader = PeerConnection::to(&io, &cluster.addrs[1].addr).await;
         assert_eq!(reader.read(2, 0, SIZE).await.unwrap().1, pattern(1000));
+        cluster.stop().await;
+    });
+}
+
+#[test]
+fn an_interrupted_store_reports_its_empty_replica_and_can_be_repeated() {
+    on_both(async |cluster| {
+        let (io, data) = (cluster.io.clone(), pattern(400_000));
+        let message = request(&cluster, 0, BLOCK.0, 1, &data);
+        let header = frame::encode_message(&message, data.len()).unwrap();
+        let mut client = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
+        frame::write_flushed(&mut client.stream, &[&header, &data[..1000]].concat())
+            .await
+            .unwrap();
+        until(&io, "reported", || {
+            cluster.namenode.replica(1) == Some((1, 0))
+        })
+        .await;
+        drop(client);
+        store(&cluster, 0, BLOCK.0, 1, &data).await;
+        until(&io, "reported", || {
+            cluster.namenode.replica(1) == Some((1, 400_000))
+        })
+        .await;
+        let mut reader = PeerConnection::to(&io, &cluster.addrs[0].addr).await;
+        assert_eq!(reader.read(1, 0, SIZE).await.unwrap().1, data);
         cluster.stop().await;
     });
 }
