@@ -1,6 +1,6 @@
 //! Chooses the seeds of a test and runs them in parallel.
 //!
-//! `BOOMFS_TEST_SCALE` (default 1) multiplies the number of seeds. CI sets it to 2.
+//! `BOOMFS_TEST_SCALE` (default 1) multiplies the number of seeds. `.ci/long` sets it to 2.
 
 use anyhow::{Context, Result, ensure};
 use std::ops::RangeInclusive;
