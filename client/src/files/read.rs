@@ -13,6 +13,7 @@ use boomfs_io::{Boxed, Io, watch};
 use boomfs_wire::Ino;
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Reads one file. Clones share readahead. When this client also has the file open for writing,
@@ -31,6 +32,8 @@ struct Reader {
     /// Orders the replicas for this reader.
     seed: u64,
     ahead: Mutex<Readahead<Window>>,
+    /// The bytes that are being fetched, for windows or directly.
+    in_flight: AtomicU64,
     /// The version of the contents at the open, and that of the layout at the same time.
     opened: OnceLock<(u64, u64)>,
 }
@@ -39,6 +42,18 @@ struct Reader {
 type Fetched = Option<Arc<(Bytes, Permit)>>;
 
 type Window = watch::Receiver<Fetched>;
+
+/// Counts the bytes of a fetch until it ends or is canceled.
+struct InFlight<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
 
 /// Frees the windows of a reader that has gone idle.
 async fn expire_windows(reader: Weak<Reader>, io: Io) {
@@ -65,6 +80,7 @@ impl FileReader {
             _slot: files.table.slot(ino),
             seed: files.meta.io.random_u64(),
             ahead: Mutex::new(Readahead::new()),
+            in_flight: AtomicU64::new(0),
             opened: OnceLock::new(),
         };
         FileReader {
@@ -127,8 +143,13 @@ impl Reader {
 
     async fn fetch(&self, range: Range<u64>) -> Result<Bytes, Error> {
         let asked_ns = self.files.meta.io.mono_ns();
-        let is_in_flight = |window: &&Window| window.get().is_none();
-        let windows = self.ahead.lock().windows().filter(is_in_flight).count();
+        // A longer range is fetched in parts, one at a time.
+        let (total, bytes) = (
+            &self.in_flight,
+            (range.end - range.start).min(limits::WINDOW),
+        );
+        let others = total.fetch_add(bytes, Ordering::Relaxed);
+        let _counted = InFlight { total, bytes };
         let fetch = Fetch {
             chunks: None,
             meta: &self.files.meta,
@@ -140,7 +161,7 @@ impl Reader {
         };
         let bytes = fetch.range(range).await?;
         if !bytes.is_empty() {
-            let in_flight = (windows as u64 * limits::WINDOW).max(bytes.len() as u64);
+            let in_flight = others + bytes.len() as u64;
             let took_ns = self.files.meta.io.mono_ns().saturating_sub(asked_ns);
             self.ahead.lock().record_fetch(in_flight, took_ns);
         }
@@ -185,7 +206,8 @@ impl Reader {
         let is_low_on_memory = self.files.blocks.pool.budgets.readahead.is_half_used();
         let mut ahead = self.ahead.lock();
         ahead.set_version(version);
-        let parts = ahead.read(range, io.mono_ns(), is_low_on_memory, |range| {
+        let in_flight = self.in_flight.load(Ordering::Relaxed);
+        let parts = ahead.read(range, io.mono_ns(), in_flight, is_low_on_memory, |range| {
             self.start_window(range)
         });
         if ahead.windows().next().is_some() && !std::mem::replace(&mut ahead.is_watched, true) {

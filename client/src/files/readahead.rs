@@ -87,11 +87,13 @@ impl<W: Clone> Readahead<W> {
         };
     }
 
-    /// Records a read, starts the windows that are due, and returns the parts of the read in order.
+    /// Records a read, starts the windows that are due, and returns the parts of the read in order. `in_flight` bytes
+    /// are still being fetched for this reader.
     pub fn read(
         &mut self,
         range: Range<u64>,
         now_ns: u64,
+        mut in_flight: u64,
         is_low_on_memory: bool,
         mut start_window: impl FnMut(Range<u64>) -> Option<W>,
     ) -> Vec<Part<W>> {
@@ -105,7 +107,8 @@ impl<W: Clone> Readahead<W> {
         }
         self.follow(&range);
         let (mut at, horizon) = (range.start, self.horizon(range.end, is_low_on_memory));
-        while at < horizon && (at - range.start).div_ceil(WINDOW) < self.affordable {
+        // The reader reaches a window only after its earlier reads, which the kernel may have queued for seconds.
+        while at < horizon && in_flight.max(at - range.start).div_ceil(WINDOW) < self.affordable {
             if let Some((_, request)) = self.covering(at) {
                 at = request.end;
                 continue;
@@ -114,7 +117,7 @@ impl<W: Clone> Readahead<W> {
             let Some(window) = start_window(gap.clone()) else {
                 break;
             };
-            at = gap.end;
+            (at, in_flight) = (gap.end, in_flight + (gap.end - gap.start));
             self.remember(gap, now_ns, Some(window));
         }
         let parts = self.split(range.clone(), now_ns);
@@ -221,7 +224,7 @@ mod tests {
         let (mut ahead, mut requests) = (Readahead::new(), Vec::new());
         ahead.record_fetch(WINDOW, 1);
         for read in reads {
-            let parts = ahead.read(read.clone(), 0, false, |window| {
+            let parts = ahead.read(read.clone(), 0, 0, false, |window| {
                 requests.push(window.clone());
                 Some(window)
             });
@@ -261,6 +264,18 @@ mod tests {
             let max = limits::FILE_SIZE;
             let requests = requests(reads.iter().map(|(back, len)| max - back - len..max - back));
             prop_assert!(requests.iter().all(|request| !request.is_empty() && request.end <= max));
+        }
+    }
+
+    #[test]
+    fn no_window_starts_behind_more_reads_than_the_link_delivers_in_time() {
+        for (in_flight, expects_windows) in [(0, true), (8 * WINDOW, false)] {
+            let mut ahead = Readahead::new();
+            ahead.record_fetch(2 * WINDOW, 1_000_000_000);
+            for n in 0..8 {
+                ahead.read(n * WINDOW..(n + 1) * WINDOW, 0, in_flight, false, Some);
+            }
+            assert_eq!(ahead.windows().next().is_some(), expects_windows);
         }
     }
 
