@@ -123,10 +123,12 @@ function impairmentPanel(report) {
     ["Cause", (row) => printable(row.Cause)],
     ["For", (row) => duration(row.Seconds), "numeric"],
   ]);
-  return panel("Impaired nodes", named("impaired"), (rows) => {
+  const shown = panel("Impaired nodes", named("impaired"), (rows) => {
     report("impaired", rows.length > 0 && `${plural(rows.length, "node")} impaired`);
     return [nodes(rows)];
   });
+  shown.element.classList.add("wide");
+  return shown;
 }
 
 function repairPanel() {
