@@ -2,7 +2,7 @@
 
 use crate::group::Group;
 use crate::model_client::pattern;
-use crate::paths::in_root;
+use crate::paths::{ROOT, in_root};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, CreateFile, Ino};
 use boomfs_io::Io;
@@ -221,6 +221,25 @@ fn the_replicas_of_a_stalled_datanode_get_substitutes() -> Result<()> {
         f.sleep(90).await;
         let few = f.monitor.query(query, 100).await?.rows;
         ensure!(few.is_empty(), "{few:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_snapshot_does_not_wait_for_a_stalled_datanode() -> Result<()> {
+    simulate(20, async |f| {
+        // The DataNodes have yet to sync this file.
+        let ino = f.write(0).await?;
+        let writer = f.client.open_write(&ROOT, ino).await?;
+        writer.write_at(0, pattern(ino.0, 5 * FILE).into()).await?;
+        writer.close().await?;
+        f.world.hang_disk("dn0", true);
+        for (name, seconds) in [(b"early", REACTION), (b"later", 2)] {
+            let snapshot = async { Ok(f.client.create_snapshot(&ROOT, Ino::ROOT, name).await?) };
+            let (_, took) = f.timed(snapshot).await?;
+            ensure!(took.as_secs() < seconds, "{took:?}");
+            f.expect_impaired(&["dn0 stalled disk"]).await?;
+        }
         Ok(())
     })
 }
