@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, CreateFile, Ino};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
+use boomfs_wire::{NodeId, Op};
 use std::time::Duration;
 
 const DATANODES: [&str; 4] = ["dn0", "dn1", "dn2", "dn3"];
@@ -240,6 +241,31 @@ fn a_snapshot_does_not_wait_for_a_stalled_datanode() -> Result<()> {
             ensure!(took.as_secs() < seconds, "{took:?}");
             f.expect_impaired(&["dn0 stalled disk"]).await?;
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn the_drain_of_a_stalled_datanode_ends_when_its_replicas_have_substitutes() -> Result<()> {
+    simulate(21, async |f| {
+        let rows = async |query| anyhow::Ok(f.monitor.query(query, 100).await?.rows.concat());
+        let few = r#"? few(B) :- block(B), Copies := count<N> { valid(B, N), node(N, _, A), A != "dn0:9000" }, Copies < 3;"#;
+        let ready = r#"? ready(N) :- drain_status(N, _, "ready");"#;
+        f.write(5 * FILE).await?;
+        let [node]: [u64; 1] =
+            serde_json::from_str(&rows(r#"? r(N) :- node(N, _, "dn0:9000");"#).await?)?;
+        // At first, only two DataNodes work.
+        f.world.hang_disk("dn0", true);
+        f.world.hang_disk("dn1", true);
+        f.sleep(REACTION).await;
+        f.client
+            .command(&ROOT, Op::DrainDataNode { node: NodeId(node) })
+            .await?;
+        f.sleep(10).await;
+        ensure!(rows(ready).await?.is_empty());
+        f.world.hang_disk("dn1", false);
+        f.sleep(30).await;
+        ensure!(!rows(ready).await?.is_empty() && rows(few).await?.is_empty());
         Ok(())
     })
 }
