@@ -246,6 +246,32 @@ fn a_snapshot_does_not_wait_for_a_stalled_datanode() -> Result<()> {
 }
 
 #[test]
+fn a_snapshot_waits_for_stalled_datanodes_that_may_have_all_replicas_of_a_block() -> Result<()> {
+    for (seed, replication) in [(22, 1), (23, 2)] {
+        simulate(seed, async |f| {
+            let file = CreateFile {
+                replication,
+                ..CreateFile::file(0o644)
+            };
+            let ino = f.client.create(&ROOT, &in_root("few"), file).await?.ino;
+            let writer = f.client.open_write(&ROOT, ino).await?;
+            writer.write_at(0, pattern(ino.0, 20 * FILE).into()).await?;
+            writer.close().await?;
+            let hosts = &DATANODES[..replication as usize];
+            hosts.iter().for_each(|host| f.world.hang_disk(host, true));
+            f.sleep(REACTION).await;
+            let refused = f.client.create_snapshot(&ROOT, Ino::ROOT, b"s").await;
+            let error = refused.err().context("the snapshot was taken")?.to_string();
+            ensure!(hosts.iter().all(|host| error.contains(host)), "{error}");
+            hosts.iter().for_each(|host| f.world.hang_disk(host, false));
+            f.client.create_snapshot(&ROOT, Ino::ROOT, b"s").await?;
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
 fn the_drain_of_a_stalled_datanode_ends_when_its_replicas_have_substitutes() -> Result<()> {
     simulate(21, async |f| {
         let rows = async |query| anyhow::Ok(f.monitor.query(query, 100).await?.rows.concat());
