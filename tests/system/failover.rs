@@ -114,6 +114,7 @@ fn partitioned_leader_is_replaced_and_rejoins() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn leader_with_a_full_disk_steps_down() -> Result<()> {
     require_fuse!();
     drill(Scenario::FillDisk, 3, 1)
@@ -270,11 +271,13 @@ fn drill_injects_faults_into_an_existing_cluster() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn namenode_with_a_lost_data_directory_is_replaced() -> Result<()> {
     drill(Scenario::LoseNamenode, 3, 3)
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn namenodes_are_removed_and_added_while_leaders_are_killed() -> Result<()> {
     drill(Scenario::ChangeNamenodes, 3, 3)
 }
@@ -290,6 +293,7 @@ fn five_namenodes_tolerate_two_failures() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn five_namenodes_survive_random_faults() -> Result<()> {
     drill(Scenario::Random, 5, 3)
 }

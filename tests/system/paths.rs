@@ -144,6 +144,7 @@ fn random_call(seed: u64, root: &Path) -> io::Result<Vec<u8>> {
 
 /// S44. Both mounts keep exchanging the directories that the other has cached.
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn two_mounts_agree_with_a_local_directory() -> Result<()> {
     require_fuse!();
     let env = test_env()?;

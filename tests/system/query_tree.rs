@@ -145,6 +145,7 @@ fn start<'a>(env: &'a TestEnv, options: &[&str]) -> Result<Up<'a>> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn random_queries_equal_those_on_an_unpartitioned_copy() -> Result<()> {
     require_fuse!();
     let envs = [test_env()?, test_env()?];

@@ -142,6 +142,7 @@ async fn load(client: &Client, files: &[Ino], log: Ino, stop: &AtomicBool) -> Re
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn drain_and_balance_under_load_fail_nothing_and_even_out_six_datanodes() -> Result<()> {
     let env = test_env()?;
     std::fs::create_dir(env.path("cluster"))?;

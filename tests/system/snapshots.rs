@@ -51,6 +51,7 @@ fn describe(env: &TestEnv, dir: &Path) -> Result<String> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn snapshots_keep_their_trees_through_random_changes_and_a_failover() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
