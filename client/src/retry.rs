@@ -106,11 +106,13 @@ impl Backoff {
         io.sleep(span).await;
     }
 
-    /// Sleeps for the next delay. Returns false at once if the deadline would pass.
+    /// Sleeps for the next delay. Returns false at once if that would leave too little time for another attempt, whose
+    /// timeout would hide why the earlier ones failed.
     pub async fn wait_within(&mut self, io: &Io, deadline: Deadline) -> bool {
         let span = self.next(io);
+        let for_attempt = (deadline.span / 32).min(BACKOFF_MAX);
         match deadline.left(io) {
-            Some(left) if left > span => {
+            Some(left) if left > span + for_attempt => {
                 io.sleep(span).await;
                 true
             }
