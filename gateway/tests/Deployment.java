@@ -1,4 +1,4 @@
-// The calls that Hadoop deployments rely on: Deployment CASE [ARGUMENT]. test_deployment.py prepares each case.
+// The calls that Hadoop deployments rely on: Deployment CASE [ARGUMENT]. long_deployment.py prepares each case.
 
 import java.io.File;
 import java.io.IOException;
