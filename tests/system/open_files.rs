@@ -10,6 +10,7 @@ use rustix::fs::{Advice, fadvise};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::{self, File};
 use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
@@ -220,5 +221,28 @@ fn an_open_reader_sees_every_change_that_fstat_shows() -> Result<()> {
         assert_eq!(String::from_utf8(read)?, version);
     }
     drop(reader);
+    mounts.stop()
+}
+
+/// S11. The kernel's readahead sends concurrent requests before and beyond the new end of the file.
+#[test]
+fn a_file_that_another_mount_has_truncated_is_read_to_its_new_end() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    for round in 0..100 {
+        let [here, there] = mounts.files(&format!("f{round}"));
+        let length = 5000 + 500 * round;
+        fs::write(&here, vec![1; 200_000])?;
+        let held = File::open(&there)?;
+        File::options().write(true).open(&here)?.set_len(length)?;
+        let reader = match round % 2 {
+            0 => File::open(&there)?,
+            _ => File::open(format!("/proc/self/fd/{}", held.as_raw_fd()))?,
+        };
+        // With `take`, no `fstat` refreshes the size first.
+        let read = reader.take(length + 1).read_to_end(&mut Vec::new())?;
+        assert_eq!(read as u64, length, "round {round}");
+    }
     mounts.stop()
 }
