@@ -448,15 +448,6 @@ impl Inodes {
         })
     }
 
-    /// Whether a file is shorter than the kernel was last told.
-    pub(crate) fn has_shrunk(&self, attr: &Attr) -> bool {
-        self.with(|table| {
-            table
-                .get(&attr.ino)
-                .is_some_and(|inode| inode.kernel_size > attr.size)
-        })
-    }
-
     /// Marks the version in the page cache as unknown.
     pub(crate) fn forget_version(&self, ino: Ino) {
         self.with(|table| {

@@ -272,6 +272,29 @@ fn a_snapshot_waits_for_stalled_datanodes_that_may_have_all_replicas_of_a_block(
 }
 
 #[test]
+fn a_snapshot_waits_for_a_stalled_datanode_with_the_last_replica_of_a_block() -> Result<()> {
+    simulate(24, async |f| {
+        let ino = f.write(0).await?;
+        let writer = f.client.open_write(&ROOT, ino).await?;
+        writer.write_at(0, pattern(ino.0, 20 * FILE).into()).await?;
+        writer.close().await?;
+        f.world.hang_disk("dn0", true);
+        f.world.crash("dn1");
+        f.world.crash("dn2");
+        f.sleep(60).await;
+        let live = f.monitor.query("? live(N) :- up(N);", 100).await?.rows;
+        ensure!(live.len() == 2, "{live:?}");
+        f.expect_impaired(&["dn0 stalled disk"]).await?;
+        let refused = f.client.create_snapshot(&ROOT, Ino::ROOT, b"s").await;
+        let error = refused.err().context("the snapshot was taken")?.to_string();
+        ensure!(error.contains("dn0"), "{error}");
+        f.world.hang_disk("dn0", false);
+        f.client.create_snapshot(&ROOT, Ino::ROOT, b"s").await?;
+        Ok(())
+    })
+}
+
+#[test]
 fn the_drain_of_a_stalled_datanode_ends_when_its_replicas_have_substitutes() -> Result<()> {
     simulate(21, async |f| {
         let rows = async |query| anyhow::Ok(f.monitor.query(query, 100).await?.rows.concat());

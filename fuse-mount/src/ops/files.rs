@@ -109,7 +109,6 @@ impl State {
         if truncate {
             self.inodes.kernel_resized(file.ino, None);
         } else {
-            self.check_size_at_open(ticket, &attr).await?;
             self.publish_growth(file, &attr).await;
         }
         let flags = self.open_flags(file, &attr, truncate, turn);

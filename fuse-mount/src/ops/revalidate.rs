@@ -187,24 +187,6 @@ impl State {
         Ok(attr)
     }
 
-    /// Has the kernel repeat an open, and so fetch the size, if another mount has truncated the file. Reads below the old
-    /// size do not fetch it. Of concurrent short reads, the kernel heeds only the first reply and pads the rest with zeros.
-    pub(super) async fn check_size_at_open(
-        &self,
-        ticket: &Ticket,
-        attr: &Attr,
-    ) -> Result<(), Errno> {
-        let can_repeat =
-            || ticket.retry.get().is_none() && !procfs::is_kernel_thread(ticket.thread);
-        if self.inodes.has_shrunk(attr) && can_repeat() {
-            // The kernel would ignore the new size if the pages were dropped while it asks for it.
-            self.drop_old(attr.clone()).await;
-            self.notify.forget_attributes(attr.ino);
-            return Err(Errno::ESTALE);
-        }
-        Ok(())
-    }
-
     /// Whether the names must be checked for a change of attributes, as far as that is known without delay.
     pub(super) fn must_check_change(&self, ticket: &Ticket, ino: Ino) -> bool {
         // Under a delegation, the check costs less than reading the call.
