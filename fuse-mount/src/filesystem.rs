@@ -426,14 +426,16 @@ impl Filesystem for FuseHandler {
         offset: u64,
         size: u32,
         flags: OpenFlags,
-        _lock_owner: Option<LockOwner>,
+        lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let file = or_reply!(self.file(handle), reply);
         let ticket = self
             .begin(Call::Read, request, number)
             .direct(is_direct(flags));
-        answer!(self, ticket, reply, |state| state.read(&file, offset, size), data => reply.data(&data));
+        // Only direct reads have an owner. The flags do not tell, since a file with `O_DIRECT` can be mapped.
+        answer!(self, ticket, reply, |state| state.read(&file, offset, size, ticket.thread, lock_owner.is_none()),
+            data => reply.data(&data));
     }
 
     fn write(

@@ -45,7 +45,7 @@ struct Inode {
     data: Option<u64>,
     /// The kernel has read or written since [`Inodes::record_reply`] last had its pages dropped.
     has_pages: bool,
-    /// The size from the last attributes or write. Unlike `told`, it is unaffected by invalidations.
+    /// The size from the last attributes, write or short read. Unlike `told`, it is unaffected by invalidations.
     kernel_size: u64,
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
     /// needed for `fstat` after a removal.
@@ -437,6 +437,20 @@ impl Inodes {
                 inode.kernel_size = end.map_or(0, |end| end.max(inode.kernel_size));
             }
         });
+    }
+
+    /// The kernel's size of a file is now at most `end`, after a short read.
+    pub(crate) fn kernel_shrunk(&self, ino: Ino, end: u64) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.kernel_size = end.min(inode.kernel_size);
+            }
+        });
+    }
+
+    /// The size of a file that the kernel was last told.
+    pub(crate) fn kernel_size(&self, ino: Ino) -> u64 {
+        self.with(|table| table.get(&ino).map_or(0, |inode| inode.kernel_size))
     }
 
     /// Whether a file is longer than the kernel was last told.

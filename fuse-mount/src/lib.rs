@@ -33,6 +33,7 @@ mod procfs;
 mod requests;
 mod retries;
 mod scans;
+mod short_reads;
 mod state;
 mod stats;
 mod substitutes;

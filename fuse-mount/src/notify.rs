@@ -7,6 +7,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::short_reads::ShortReads;
 use boomfs_client::Ino;
 use fuser::{INodeNo, Notifier};
 use std::collections::HashSet;
@@ -29,20 +30,28 @@ pub(crate) struct Notify {
     notifier: OnceLock<Notifier>,
     queue: OnceLock<Sender<Ino>>,
     queued: Queued,
+    short_reads: ShortReads,
 }
 
 impl Notify {
+    pub(crate) fn new(short_reads: ShortReads) -> Notify {
+        Notify {
+            short_reads,
+            ..Notify::default()
+        }
+    }
+
     /// Starts the invalidation thread.
     ///
     /// # Errors
     /// The thread cannot be spawned.
     pub(crate) fn connect(&self, notifier: Notifier) -> std::io::Result<()> {
         let (sender, receiver) = channel();
-        let queued = self.queued.clone();
+        let (queued, reads) = (self.queued.clone(), self.short_reads.clone());
         let for_thread = notifier.clone();
         std::thread::Builder::new()
             .name("boomfs-notify".into())
-            .spawn(move || drop_pages(&for_thread, &receiver, &queued))?;
+            .spawn(move || drop_pages(&for_thread, &reads, &receiver, &queued))?;
         let _ = self.notifier.set(notifier);
         let _ = self.queue.set(sender);
         Ok(())
@@ -50,6 +59,7 @@ impl Notify {
 
     /// Invalidates cached attributes. Takes no lock that a request could hold.
     pub(crate) fn forget_attributes(&self, ino: Ino) {
+        self.short_reads.inode_updated(ino);
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inval_inode(INodeNo(ino.0), -1, 0)
         {
@@ -63,12 +73,13 @@ impl Notify {
         let Some(notifier) = self.notifier.get().cloned() else {
             return;
         };
+        let reads = self.short_reads.clone();
         let store = move || {
             if let Err(error) = notifier.store(INodeNo(ino.0), offset, &[last]) {
                 tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
             }
             // A concurrent write may have made the byte obsolete.
-            drop_pages_of(&notifier, ino);
+            drop_pages_of(&notifier, &reads, ino);
         };
         let _ = tokio::task::spawn_blocking(store).await;
     }
@@ -85,8 +96,10 @@ impl Notify {
     /// Invalidates attributes and pages before returning. The calling request must not have any pages locked.
     pub(crate) async fn drop_pages_first(&self, ino: Ino) {
         if let Some(notifier) = self.notifier.get().cloned() {
+            let reads = self.short_reads.clone();
             // Must run on a thread that serves no requests.
-            let _ = tokio::task::spawn_blocking(move || drop_pages_of(&notifier, ino)).await;
+            let _ =
+                tokio::task::spawn_blocking(move || drop_pages_of(&notifier, &reads, ino)).await;
         }
     }
 
@@ -101,14 +114,18 @@ impl Notify {
     }
 }
 
-fn drop_pages(notifier: &Notifier, queue: &Receiver<Ino>, queued: &Queued) {
+fn drop_pages(notifier: &Notifier, reads: &ShortReads, queue: &Receiver<Ino>, queued: &Queued) {
     while let Ok(ino) = queue.recv() {
         queued.lock().remove(&ino);
-        drop_pages_of(notifier, ino);
+        drop_pages_of(notifier, reads, ino);
     }
 }
 
-fn drop_pages_of(notifier: &Notifier, ino: Ino) {
+fn drop_pages_of(notifier: &Notifier, reads: &ShortReads, ino: Ino) {
+    if let Some(delay) = reads.delay(ino) {
+        std::thread::sleep(delay);
+    }
+    reads.inode_updated(ino);
     if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
         tracing::debug!(%ino, %error, "cannot invalidate the page cache");
     }

@@ -9,6 +9,7 @@ mod final_lookups;
 mod listing;
 pub(crate) mod locks;
 mod names;
+mod read;
 mod revalidate;
 mod set_id;
 mod xattrs;

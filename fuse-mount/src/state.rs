@@ -16,6 +16,7 @@ use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
+use crate::short_reads::ShortReads;
 use crate::substitutes::Substitutes;
 use crate::unreleased::Unreleased;
 use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
@@ -58,6 +59,7 @@ pub(crate) struct State {
     /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
     pub parents: Mutex<HashMap<Ino, Ino>>,
     pub notify: Notify,
+    pub short_reads: ShortReads,
     pub running: Arc<Counters>,
     /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
@@ -68,6 +70,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(client: Client, runtime: Handle, ttl: Duration, sync: bool) -> State {
+        let short_reads = ShortReads::default();
         State {
             client,
             runtime,
@@ -89,7 +92,8 @@ impl State {
             requests: Arc::default(),
             retries: Retries::default(),
             parents: Mutex::default(),
-            notify: Notify::default(),
+            notify: Notify::new(short_reads.clone()),
+            short_reads,
             running: Arc::default(),
             closing: Mutex::default(),
             changes: AtomicU64::new(0),
@@ -209,6 +213,7 @@ impl State {
     /// Records attributes as given to the kernel. True if its pages must be dropped.
     fn outdates_pages(&self, attr: &mut Attr, looked_up: bool) -> bool {
         let turn = self.apply_uncommitted(attr);
+        self.short_reads.inode_updated(attr.ino);
         let stale = self.inodes.record_reply(attr, looked_up, turn);
         if stale {
             self.client.forget_places(attr.ino);

@@ -9,7 +9,7 @@ use boomfs_tests::{Mounts, Process, TestEnv, eventually};
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -224,7 +224,7 @@ fn an_open_reader_sees_every_change_that_fstat_shows() -> Result<()> {
     mounts.stop()
 }
 
-/// S11. The kernel's readahead sends concurrent requests before and beyond the new end of the file.
+/// S11, S12. The kernel's readahead sends concurrent requests before and beyond the new end of the file.
 #[test]
 fn a_file_that_another_mount_has_truncated_is_read_to_its_new_end() -> Result<()> {
     require_fuse!();
@@ -236,13 +236,44 @@ fn a_file_that_another_mount_has_truncated_is_read_to_its_new_end() -> Result<()
         fs::write(&here, vec![1; 200_000])?;
         let held = File::open(&there)?;
         File::options().write(true).open(&here)?.set_len(length)?;
-        let reader = match round % 2 {
+        let mut reader = match round % 4 {
             0 => File::open(&there)?,
-            _ => File::open(format!("/proc/self/fd/{}", held.as_raw_fd()))?,
+            1 => File::open(format!("/proc/self/fd/{}", held.as_raw_fd()))?,
+            _ => held,
         };
-        // With `take`, no `fstat` refreshes the size first.
-        let read = reader.take(length + 1).read_to_end(&mut Vec::new())?;
-        assert_eq!(read as u64, length, "round {round}");
+        // `read_to_end` would refresh the size with `fstat`, and hide EINTR.
+        let mut read = 0;
+        while let count @ 1.. = reader.read(&mut [0; 8192])? {
+            read += count as u64;
+        }
+        assert_eq!(read, length, "round {round}");
+    }
+    mounts.stop()
+}
+
+/// S12.
+#[test]
+fn concurrent_readers_get_no_zeros_beyond_the_end_of_a_truncated_file() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    for round in 0..50 {
+        let [here, there] = mounts.files(&format!("f{round}"));
+        fs::write(&here, vec![1; 200_000])?;
+        let held = &File::open(&there)?;
+        File::options().write(true).open(&here)?.set_len(5000)?;
+        std::thread::scope(|threads| {
+            for offset in (5000..200_000).step_by(30_000) {
+                threads.spawn(move || {
+                    let read = held.read_exact_at(&mut [0], offset).map_err(|e| e.kind());
+                    assert_eq!(
+                        read,
+                        Err(ErrorKind::UnexpectedEof),
+                        "round {round}, {offset}"
+                    );
+                });
+            }
+        });
     }
     mounts.stop()
 }

@@ -111,6 +111,9 @@ impl State {
         } else {
             self.publish_growth(file, &attr).await;
         }
+        if let Some(delay) = self.short_reads.delay(file.ino) {
+            tokio::time::sleep(delay).await;
+        }
         let flags = self.open_flags(file, &attr, truncate, turn);
         if only_reads && turn.is_none() {
             file.reader.use_prefetched(attr.contents);
@@ -119,7 +122,7 @@ impl State {
     }
 
     /// Starts to read a small file, unless the kernel probably has it.
-    fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
+    pub(super) fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
         if !self.inodes.has_pages(ino) {
             self.client.prefetch(ino, contents, size);
         }
@@ -300,25 +303,6 @@ impl State {
         file.writer.get_or_try_init(open).await
     }
 
-    pub(crate) async fn read(
-        &self,
-        file: &OpenFile,
-        offset: u64,
-        size: u32,
-    ) -> Result<Bytes, Errno> {
-        let size = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
-        let fail = |error: Error| failed_inode("read", &error);
-        self.client.check_locks(file.ino).map_err(fail)?;
-        self.inodes.reading(file.ino);
-        if !file.opened.write {
-            let next = self.scans().read(file.ino, offset, size as u64);
-            for file in next {
-                self.prefetch(file.ino, file.contents, file.size);
-            }
-        }
-        file.reader.read_at(offset, size).await.map_err(fail)
-    }
-
     /// `flags` are the current flags, which `fcntl` may have changed since the open. `from_pages` marks mmap writeback,
     /// which keeps its offset even on an `O_APPEND` handle.
     pub(crate) async fn write(
@@ -351,6 +335,7 @@ impl State {
         let wrote = wrote.map_err(fail)?;
         self.inodes
             .kernel_resized(file.ino, Some(offset + u64::from(length)));
+        self.short_reads.inode_updated(file.ino);
         let stale = self.inodes.wrote(file.ino, &wrote);
         // The kernel caches an append at its own idea of the end of the file, which may be stale.
         if stale || wrote.offset != offset {
@@ -673,6 +658,9 @@ impl State {
             self.changed();
         }
         self.inodes.closed(file.ino);
+        if self.inodes.opens(file.ino) == 0 {
+            self.short_reads.forget(file.ino);
+        }
         self.client.note_close(file.ino);
     }
 }
