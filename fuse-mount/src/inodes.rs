@@ -45,6 +45,10 @@ struct Inode {
     data: Option<u64>,
     /// The kernel has read or written since [`Inodes::record_reply`] last had its pages dropped.
     has_pages: bool,
+    /// The kernel has read the file at some time.
+    was_read: bool,
+    /// The mode, owner and group in the last attributes.
+    permissions: [u32; 3],
     /// The size from the last attributes, write or short read. Unlike `told`, it is unaffected by invalidations.
     kernel_size: u64,
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
@@ -131,6 +135,7 @@ impl Inodes {
             inode.has_pages &= !stale;
             inode.told = Some(version);
             inode.kernel_size = attr.size;
+            inode.permissions = [attr.mode, attr.uid, attr.gid];
             inode.copy_up &= attr.nlink == 0;
             inode.confirmed = Some(Instant::now());
             inode.plain = inode.confirmed.filter(|_| !attr.extended);
@@ -198,8 +203,24 @@ impl Inodes {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
                 inode.has_pages = true;
+                inode.was_read = true;
             }
         });
+    }
+
+    /// Whether a program may be reading cached pages of a file.
+    pub(crate) fn has_reader(&self, ino: Ino) -> bool {
+        self.with(|table| {
+            table
+                .get(&ino)
+                .is_some_and(|inode| inode.was_read && inode.opens > 0)
+        })
+    }
+
+    /// Whether the mode, owner and group are those that the kernel was given last.
+    pub(crate) fn has_same_permissions(&self, attr: &Attr) -> bool {
+        let told = self.with(|table| Some(table.get(&attr.ino)?.permissions));
+        told == Some([attr.mode, attr.uid, attr.gid])
     }
 
     /// Whether the kernel may have pages of a file.
@@ -439,7 +460,7 @@ impl Inodes {
         });
     }
 
-    /// The kernel's size of a file is now at most `end`, after a short read.
+    /// The kernel's size of a file is now at most `end`.
     pub(crate) fn kernel_shrunk(&self, ino: Ino, end: u64) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {

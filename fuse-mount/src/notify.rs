@@ -75,6 +75,7 @@ impl Notify {
         };
         let reads = self.short_reads.clone();
         let store = move || {
+            await_short_reads(&reads, ino);
             if let Err(error) = notifier.store(INodeNo(ino.0), offset, &[last]) {
                 tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
             }
@@ -122,11 +123,16 @@ fn drop_pages(notifier: &Notifier, reads: &ShortReads, queue: &Receiver<Ino>, qu
 }
 
 fn drop_pages_of(notifier: &Notifier, reads: &ShortReads, ino: Ino) {
+    await_short_reads(reads, ino);
+    if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
+        tracing::debug!(%ino, %error, "cannot invalidate the page cache");
+    }
+}
+
+/// A notification makes the kernel ignore the short reads in flight.
+fn await_short_reads(reads: &ShortReads, ino: Ino) {
     if let Some(delay) = reads.delay(ino) {
         std::thread::sleep(delay);
     }
     reads.inode_updated(ino);
-    if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
-        tracing::debug!(%ino, %error, "cannot invalidate the page cache");
-    }
 }

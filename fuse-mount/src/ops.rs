@@ -6,6 +6,7 @@ mod conditional;
 mod export;
 mod files;
 mod final_lookups;
+mod growth;
 mod listing;
 pub(crate) mod locks;
 mod names;

@@ -6,7 +6,7 @@
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Mounts, Process, TestEnv, eventually};
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, AtFlags, StatxFlags, fadvise, statx};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
@@ -275,5 +275,34 @@ fn concurrent_readers_get_no_zeros_beyond_the_end_of_a_truncated_file() -> Resul
             }
         });
     }
+    mounts.stop()
+}
+
+/// S12. The kernel drops the last page of a large file long after it has raised the size.
+#[test]
+fn a_reader_at_the_end_gets_no_zeros_when_another_thread_notices_an_append() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("log");
+    let length = 8_000_100;
+    fs::write(&here, vec![1; length])?;
+    let held = File::open(&there)?;
+    for end in (length as u64..).take(20) {
+        ensure!(fs::read(&there)?.len() as u64 == end);
+        File::options().append(true).open(&here)?.write_all(&[2])?;
+        let (mut byte, deadline) = ([9], Instant::now() + MINUTE);
+        std::thread::scope(|threads| {
+            let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+            let held = &held;
+            threads.spawn(move || statx(held, "", flags, StatxFlags::SIZE).unwrap());
+            while held.read_at(&mut byte, end)? == 0 {
+                ensure!(Instant::now() < deadline, "the append is not visible");
+            }
+            Ok(())
+        })?;
+        assert_eq!(byte, [2], "offset {end}");
+    }
+    drop(held);
     mounts.stop()
 }

@@ -48,6 +48,10 @@ impl State {
         };
         self.changed_only(Some(&[Touched::Inode(ino)]));
         let attr = result.map_err(|error| failed_inode("setattr", &error))?;
+        // During a truncation, the kernel blocks the writeback that dropping pages waits for.
+        if !resizes {
+            self.hide_padding(&attr).await;
+        }
         let shown = self.present(attr, false);
         if restore.is_some() {
             self.put_xattr(&caller, ino, CAPABILITY, restore, None)

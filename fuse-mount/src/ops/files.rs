@@ -128,24 +128,6 @@ impl State {
         }
     }
 
-    /// Tells the kernel that another mount has extended a file. A write with `RWF_APPEND` goes to the kernel's size
-    /// without revalidating it, and reaches the mount as an ordinary write.
-    pub(super) async fn publish_growth(&self, file: &OpenFile, attr: &Attr) {
-        let is_idle = || self.client.turn(file.ino).is_none();
-        if !file.opened.write || file.opened.append || !is_idle() || !self.inodes.has_grown(attr) {
-            return;
-        }
-        // The last cached page is padded with zeros, which must not become part of the file.
-        self.drop_old(attr.clone()).await;
-        let offset = attr.size - 1;
-        if let Ok(&[last]) = file.reader.read_at(offset, 1).await.as_deref()
-            && is_idle()
-        {
-            self.notify.extend(file.ino, offset, last).await;
-            self.inodes.kernel_resized(file.ino, Some(attr.size));
-        }
-    }
-
     async fn truncate_at_open(
         &self,
         ticket: &Ticket,
@@ -524,7 +506,11 @@ impl State {
         self.record_flush(writer, &copied);
         self.changed();
         match u32::try_from(copied.map_err(fail)?) {
-            Ok(copied) if copied > 0 => Ok(copied),
+            Ok(copied) if copied > 0 => {
+                let end = to_offset + u64::from(copied);
+                self.inodes.kernel_resized(to.ino, Some(end));
+                Ok(copied)
+            }
             _ => Err(Errno::EOPNOTSUPP),
         }
     }
@@ -565,7 +551,8 @@ impl State {
             done = writer.punch(offset..end).await;
         }
         if !keeps_size && done.is_ok() {
-            done = writer.extend(end).await;
+            let resized = |(): &()| self.inodes.kernel_resized(file.ino, Some(end));
+            done = writer.extend(end).await.inspect(resized);
         }
         self.record_flush(writer, &done);
         self.changed();

@@ -291,7 +291,16 @@ impl State {
         }
         // The kernel must not keep attributes that are older than those it had.
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
+        let ino = row.attr.ino;
+        let kept_size = self
+            .would_expose_padding(row.attr)
+            .then(|| self.inodes.kernel_size(ino));
         let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
+        if let Some(size) = kept_size {
+            // The kernel now ignores these attributes, and requests them again.
+            self.notify.forget_attributes(ino);
+            self.inodes.kernel_shrunk(ino, size);
+        }
         self.dentries
             .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
         self.inodes.placed(&attr, dir);

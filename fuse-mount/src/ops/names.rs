@@ -87,6 +87,7 @@ impl State {
                 attr
             }
         };
+        self.hide_padding(&attr).await;
         Ok((self.present(attr, true), self.ttl))
     }
 
@@ -277,7 +278,10 @@ impl State {
 
     pub(crate) async fn getattr(&self, ino: Ino) -> Result<FileAttr, Errno> {
         match self.client.getattr(&Caller::CHECKED, ino).await {
-            Ok(attr) => Ok(self.present_revalidated(attr).await),
+            Ok(attr) => {
+                self.hide_padding(&attr).await;
+                Ok(self.present_revalidated(attr).await)
+            }
             Err(error) => match self.inodes.removed(ino) {
                 // The removed inode is still open or is a working directory.
                 Some(attr) if error.errno() == Number::NOENT.raw_os_error() => Ok(file_attr(&attr)),
