@@ -75,8 +75,9 @@ impl Notify {
         };
         let reads = self.short_reads.clone();
         let store = move || {
-            await_short_reads(&reads, ino);
-            if let Err(error) = notifier.store(INodeNo(ino.0), offset, &[last]) {
+            if let Err(error) =
+                reads.notify(ino, || notifier.store(INodeNo(ino.0), offset, &[last]))
+            {
                 tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
             }
             // A concurrent write may have made the byte obsolete.
@@ -123,16 +124,7 @@ fn drop_pages(notifier: &Notifier, reads: &ShortReads, queue: &Receiver<Ino>, qu
 }
 
 fn drop_pages_of(notifier: &Notifier, reads: &ShortReads, ino: Ino) {
-    await_short_reads(reads, ino);
-    if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
+    if let Err(error) = reads.notify(ino, || notifier.inval_inode(INodeNo(ino.0), 0, 0)) {
         tracing::debug!(%ino, %error, "cannot invalidate the page cache");
     }
-}
-
-/// A notification makes the kernel ignore the short reads in flight.
-fn await_short_reads(reads: &ShortReads, ino: Ino) {
-    if let Some(delay) = reads.delay(ino) {
-        std::thread::sleep(delay);
-    }
-    reads.inode_updated(ino);
 }

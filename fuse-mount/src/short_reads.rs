@@ -13,6 +13,7 @@
 )]
 
 use boomfs_client::Ino;
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,15 +25,23 @@ const MAX_REFUSALS: usize = 256;
 /// Time for a reader to wake up after a reply. The kernel lowers the size only then, and does not report it.
 const WAKEUP: Duration = Duration::from_millis(100);
 
+fn pending_until(sent: Instant) -> Option<Instant> {
+    (sent.elapsed() < WAKEUP).then_some(sent + WAKEUP)
+}
+
 /// A page cache read that has reached the end of the file.
 pub(crate) struct ShortRead {
     pub requested: Range<u64>,
     /// The end of the reply.
     pub end: u64,
-    /// The reader; 0 if unknown.
-    pub thread: u32,
     /// This mount writes the file. The kernel reads a partly written page without readahead, and only once.
     pub is_writer: bool,
+}
+
+impl ShortRead {
+    fn is_one_page(&self) -> bool {
+        self.requested.end - self.requested.start <= page_size::get() as u64
+    }
 }
 
 #[derive(Debug)]
@@ -47,8 +56,10 @@ struct Refusal {
 struct History {
     /// Newest first.
     refusals: VecDeque<Refusal>,
-    /// The thread and time of the last reply that lowers the size.
-    accepted: Option<(u32, Instant)>,
+    /// The time of the last reply that lowers the size.
+    accepted: Option<Instant>,
+    /// When the notifications in progress began. The kernel updates the inode first, and then waits for locked pages.
+    notifications: Vec<Instant>,
 }
 
 impl History {
@@ -58,24 +69,25 @@ impl History {
         refusals.find(|refusal| refusal.range.start <= start && end <= refusal.range.end)
     }
 
-    /// Whether the kernel may take the file to be longer than the reply.
+    /// Whether the kernel may take the file to be longer than the reply. It may have ignored the last attributes, but
+    /// its readahead never passes its size. Older kernels do read a single page beyond it.
     fn is_unexpected(&self, read: &ShortRead, kernel_size: u64) -> bool {
-        // The kernel may have ignored the last attributes, but it never requests a page beyond its size.
         let has_empty_page = read.requested.end - read.end >= page_size::get() as u64;
-        read.end < kernel_size || has_empty_page && self.refusal_of(read).is_none()
+        let was_read_ahead = || !read.is_one_page() || self.refusal_of(read).is_some();
+        read.end < kernel_size || has_empty_page && was_read_ahead()
     }
 
     /// Accepts or refuses an unexpected short read.
     fn accept(&mut self, read: &ShortRead) -> bool {
         let Range { start, end } = read.requested;
-        let is_partial_page = start < read.end && end - start <= page_size::get() as u64;
+        let is_partial_page = read.is_one_page() && start < read.end;
         let accept = match self.refusal_of(read) {
             Some(refusal) => refusal.is_current,
             None => read.is_writer && is_partial_page && self.refusals.is_empty(),
         };
         if accept {
             self.outdate();
-            self.accepted = Some((read.thread, Instant::now()));
+            self.accepted = Some(Instant::now());
         } else {
             self.refusals.push_front(Refusal {
                 range: start..end,
@@ -92,10 +104,9 @@ impl History {
         }
     }
 
-    /// Until when a reply to this thread could overtake the last accepted one.
-    fn blocked_until(&self, thread: u32) -> Option<Instant> {
-        let (reader, at) = self.accepted?;
-        ((thread == 0 || thread != reader) && at.elapsed() < WAKEUP).then_some(at + WAKEUP)
+    /// Until when a reply or notification could overtake the last accepted reply.
+    fn blocked_until(&self) -> Option<Instant> {
+        self.accepted.and_then(pending_until)
     }
 }
 
@@ -119,10 +130,14 @@ impl ShortReads {
             let until = {
                 let (mut files, none) = (self.lock(), History::default());
                 let history = files.get(&ino).unwrap_or(&none);
-                match history.blocked_until(read.thread) {
+                match history.blocked_until() {
                     Some(until) => until,
                     None if history.is_unexpected(read, kernel_size()) => {
-                        return files.entry(ino).or_default().accept(read);
+                        let notified = history.notifications.last().copied();
+                        match notified.and_then(pending_until) {
+                            Some(until) => until,
+                            None => return files.entry(ino).or_default().accept(read),
+                        }
                     }
                     None => return true,
                 }
@@ -133,7 +148,31 @@ impl ShortReads {
 
     /// How long an invalidation must wait, so that it does not overtake an accepted reply.
     pub(crate) fn delay(&self, ino: Ino) -> Option<Duration> {
-        Some(self.lock().get(&ino)?.blocked_until(0)? - Instant::now())
+        Some(self.lock().get(&ino)?.blocked_until()? - Instant::now())
+    }
+
+    /// Sends a notification, which makes the kernel ignore the short reads in flight. Blocks the thread.
+    pub(crate) fn notify<T>(&self, ino: Ino, send: impl FnOnce() -> T) -> T {
+        let began = loop {
+            let (mut files, now) = (self.lock(), Instant::now());
+            let history = files.entry(ino).or_default();
+            let Some(until) = history.blocked_until() else {
+                history.outdate();
+                history.notifications.push(now);
+                break now;
+            };
+            drop(files);
+            std::thread::sleep(until - now);
+        };
+        let sent = send();
+        if let Entry::Occupied(mut entry) = self.lock().entry(ino) {
+            let history = entry.get_mut();
+            history.notifications.retain(|at| *at != began);
+            if history.notifications.is_empty() && history.refusals.is_empty() {
+                entry.remove();
+            }
+        }
+        sent
     }
 
     /// Records that the kernel's inode is being updated.
@@ -164,7 +203,6 @@ mod tests {
         let read = ShortRead {
             requested: pages.start * page..pages.end * page,
             end: 100.max(pages.start * page),
-            thread: 1,
             is_writer,
         };
         !history.is_unexpected(&read, kernel_size) || history.accept(&read)
@@ -174,6 +212,7 @@ mod tests {
     fn an_unexpected_end_is_reported_to_the_repeated_read() {
         let history = &mut History::default();
         assert!(accepts(history, 0..1, 100, false), "the known end");
+        assert!(accepts(history, 1..2, 100, false), "a page beyond it");
         assert!(!accepts(history, 0..1, 101, false));
         assert!(accepts(history, 0..1, 101, false));
     }
@@ -191,10 +230,9 @@ mod tests {
     }
 
     #[test]
-    fn a_request_beyond_the_reported_size_is_refused_once() {
+    fn readahead_beyond_the_reported_size_is_unexpected() {
         let history = &mut History::default();
         assert!(!accepts(history, 4..8, 100, false));
-        history.outdate();
         assert!(accepts(history, 4..5, 100, false));
     }
 

@@ -14,7 +14,6 @@ impl State {
         file: &OpenFile,
         offset: u64,
         size: u32,
-        thread: u32,
         is_cached: bool,
     ) -> Result<Bytes, Errno> {
         let data = self.read_current(file, offset, size).await?;
@@ -24,7 +23,6 @@ impl State {
         let read = ShortRead {
             requested: offset..offset + u64::from(size),
             end: offset + data.len() as u64,
-            thread,
             is_writer: self.client.turn(file.ino).is_some(),
         };
         let kernel_size = || self.inodes.kernel_size(file.ino);
