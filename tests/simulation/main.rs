@@ -36,6 +36,7 @@ mod shortage;
 mod smoke;
 mod timestamps;
 mod trace;
+mod truncation;
 mod unsynced;
 
 /// As in the binary.

@@ -113,8 +113,15 @@ impl FileReader {
     async fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, Error> {
         let reader = &self.reader;
         let end = read_end(reader.ino, offset, len)?;
-        if let Some(writer) = reader.files.table.lease_holder(reader.ino) {
-            return writer.read(offset, len, reader.seed).await;
+        let holder = || reader.files.table.lease_holder(reader.ino);
+        while let Some(writer) = holder() {
+            // After the lease has ended, the next writer may have truncated the file.
+            let is_holder = || holder().is_some_and(|now| Arc::ptr_eq(&now, &writer));
+            if let Some(read) = writer.read(offset, len, reader.seed).await
+                && (is_holder() || matches!(read, Err(Error::TimedOut { .. })))
+            {
+                return read;
+            }
         }
         if let Some(bytes) = reader.read_cached(offset..end) {
             return Ok(bytes);

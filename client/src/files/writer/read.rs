@@ -46,8 +46,22 @@ impl Writer {
         Ok(())
     }
 
+    /// Returns `None` if the read must be repeated, because a truncation may have removed blocks meanwhile. They would
+    /// look like holes.
+    pub async fn read(&self, offset: u64, len: usize, seed: u64) -> Option<Result<Bytes, Error>> {
+        let truncations = self.state().truncations;
+        if self.state().is_truncating {
+            // A truncation holds the gate until it has succeeded or failed.
+            let _gate = self.gate.read().await;
+            self.state().is_truncating = false;
+            return None;
+        }
+        let read = self.read_overlaid(offset, len, seed).await;
+        (self.state().truncations == truncations).then_some(read)
+    }
+
     /// Reads from the replicas and overlays buffered data.
-    pub async fn read(&self, offset: u64, len: usize, seed: u64) -> Result<Bytes, Error> {
+    async fn read_overlaid(&self, offset: u64, len: usize, seed: u64) -> Result<Bytes, Error> {
         let range = {
             let end = read_end(self.ino, offset, len)?;
             offset..end.min(self.state().size)

@@ -55,6 +55,7 @@ impl Writer {
             self.state().resized(size, attr.contents);
             self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
             self.layout.forget();
+            self.state().is_truncating = false;
         }
         Ok(attr)
     }

@@ -77,6 +77,10 @@ pub struct WriterState {
     /// The file's length including only acknowledged data.
     pub acked_size: u64,
     pub committed_size: u64,
+    /// The number of truncations that have begun.
+    pub truncations: u64,
+    /// A truncation may have removed data that `size` still includes.
+    pub is_truncating: bool,
     /// [`Attr::contents`](boomfs_wire::Attr::contents) as of the last commit.
     pub contents: u64,
     /// The mtime to commit, unless an explicit one superseded it.
@@ -168,8 +172,10 @@ impl WriterState {
         self.memory.shrink_to(self.dirty.cost() + sending);
     }
 
-    /// Discards buffered bytes at or beyond `size`.
+    /// Begins a truncation, and discards buffered bytes at or beyond `size`.
     pub fn cut(&mut self, size: u64) {
+        self.is_truncating = size < self.size;
+        self.truncations += u64::from(self.is_truncating);
         self.dirty.cut(size);
         self.dirty_since_ns.take_if(|_| self.dirty.is_empty());
         self.release_memory();
