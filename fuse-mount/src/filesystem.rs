@@ -434,7 +434,7 @@ impl Filesystem for FuseHandler {
             .begin(Call::Read, request, number)
             .direct(is_direct(flags));
         // Only direct reads have an owner. The flags do not tell, since a file with `O_DIRECT` can be mapped.
-        answer!(self, ticket, reply, |state| state.read(&file, offset, size, lock_owner.is_none()),
+        answer!(self, ticket, reply, |state| state.read(&file, offset, size, ticket.thread, lock_owner.is_none()),
             data => reply.data(&data));
     }
 
@@ -556,7 +556,7 @@ impl Filesystem for FuseHandler {
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
             for row in rows.iter() {
-                let (attr, ttl) = state.present_row(ino(number), &row, rows.fetched);
+                let (attr, ttl) = state.present_row(ino(number), &row, rows.fetched).await;
                 if reply.add(attr.ino, row.offset, row.name, &ttl, &attr, GENERATION) {
                     state.take_back_row(&row);
                     break;

@@ -8,6 +8,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::kernel_size::KernelSize;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
 use fuser::{FileAttr, FileType};
 use std::collections::{BTreeSet, HashMap};
@@ -49,8 +50,7 @@ struct Inode {
     was_read: bool,
     /// The mode, owner and group in the last attributes.
     permissions: [u32; 3],
-    /// The size from the last attributes, write or short read. Unlike `told`, it is unaffected by invalidations.
-    kernel_size: u64,
+    size: KernelSize,
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
     /// needed for `fstat` after a removal.
     last: Option<Box<Attr>>,
@@ -73,6 +73,27 @@ struct Inode {
 }
 
 impl Inode {
+    /// Whether a program may be reading a cached last page whose padding these attributes would add to the file. New
+    /// permissions take precedence, because the kernel ignores a reply that follows an invalidation.
+    fn would_expose_padding(&self, attr: &Attr) -> bool {
+        self.was_read
+            && self.opens > 0
+            && self.size.min() < attr.size
+            && self.permissions == [attr.mode, attr.uid, attr.gid]
+    }
+
+    fn record_size(&mut self, attr: &Attr, is_writer: bool) {
+        let now = Instant::now();
+        let idle_for = match self.opens {
+            0 => self.confirmed.map_or(Duration::MAX, |at| now - at),
+            _ => Duration::ZERO,
+        };
+        if is_writer || !self.would_expose_padding(attr) {
+            self.size.raised(attr.size, now);
+        }
+        self.size.offered(attr.size, idle_for, now);
+    }
+
     /// Whether the page cache is known to be valid for this content version.
     fn holds(&self, contents: u64, turn: Option<LeasePeriod>) -> bool {
         self.data
@@ -134,7 +155,7 @@ impl Inodes {
             let stale = inode.is_stale(version.contents, turn);
             inode.has_pages &= !stale;
             inode.told = Some(version);
-            inode.kernel_size = attr.size;
+            inode.record_size(attr, turn.is_some());
             inode.permissions = [attr.mode, attr.uid, attr.gid];
             inode.copy_up &= attr.nlink == 0;
             inode.confirmed = Some(Instant::now());
@@ -208,19 +229,12 @@ impl Inodes {
         });
     }
 
-    /// Whether a program may be reading cached pages of a file.
-    pub(crate) fn has_reader(&self, ino: Ino) -> bool {
+    pub(crate) fn would_expose_padding(&self, attr: &Attr) -> bool {
         self.with(|table| {
             table
-                .get(&ino)
-                .is_some_and(|inode| inode.was_read && inode.opens > 0)
+                .get(&attr.ino)
+                .is_some_and(|inode| inode.would_expose_padding(attr))
         })
-    }
-
-    /// Whether the mode, owner and group are those that the kernel was given last.
-    pub(crate) fn has_same_permissions(&self, attr: &Attr) -> bool {
-        let told = self.with(|table| Some(table.get(&attr.ino)?.permissions));
-        told == Some([attr.mode, attr.uid, attr.gid])
     }
 
     /// Whether the kernel may have pages of a file.
@@ -368,6 +382,9 @@ impl Inodes {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
                 inode.opens = inode.opens.saturating_sub(1);
+                if inode.opens == 0 {
+                    inode.size.closed();
+                }
                 inode.confirmed = Some(Instant::now());
             }
             drop_unused(table, ino);
@@ -451,27 +468,23 @@ impl Inodes {
         })
     }
 
-    /// The kernel's size of a file is now at least `end`; `None` resets it after `O_TRUNC`.
-    pub(crate) fn kernel_resized(&self, ino: Ino, end: Option<u64>) {
-        self.with(|table| {
-            if let Some(inode) = table.get_mut(&ino) {
-                inode.kernel_size = end.map_or(0, |end| end.max(inode.kernel_size));
-            }
-        });
+    /// Calls `act` with the current time and the table locked. `None` if the inode is unknown.
+    pub(crate) fn with_size<T>(
+        &self,
+        ino: Ino,
+        act: impl FnOnce(&mut KernelSize, Instant) -> T,
+    ) -> Option<T> {
+        self.with(|table| Some(act(&mut table.get_mut(&ino)?.size, Instant::now())))
     }
 
-    /// The kernel's size of a file is now at most `end`.
-    pub(crate) fn kernel_shrunk(&self, ino: Ino, end: u64) {
-        self.with(|table| {
-            if let Some(inode) = table.get_mut(&ino) {
-                inode.kernel_size = end.min(inode.kernel_size);
-            }
-        });
+    /// The kernel's size of a file is now at least `end`.
+    pub(crate) fn kernel_extended(&self, ino: Ino, end: u64) {
+        self.with_size(ino, |size, now| size.raised(end, now));
     }
 
-    /// The size of a file that the kernel was last told.
+    /// A lower bound of the kernel's size of a file.
     pub(crate) fn kernel_size(&self, ino: Ino) -> u64 {
-        self.with(|table| table.get(&ino).map_or(0, |inode| inode.kernel_size))
+        self.with(|table| table.get(&ino).map_or(0, |inode| inode.size.min()))
     }
 
     /// Whether a file is longer than the kernel was last told.
@@ -479,7 +492,7 @@ impl Inodes {
         self.with(|table| {
             table
                 .get(&attr.ino)
-                .is_some_and(|inode| inode.kernel_size < attr.size)
+                .is_some_and(|inode| inode.size.min() < attr.size)
         })
     }
 

@@ -7,7 +7,8 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::short_reads::ShortReads;
+use crate::inode_update::InodeUpdate;
+use crate::inodes::Inodes;
 use boomfs_client::Ino;
 use fuser::{INodeNo, Notifier};
 use std::collections::HashSet;
@@ -30,13 +31,13 @@ pub(crate) struct Notify {
     notifier: OnceLock<Notifier>,
     queue: OnceLock<Sender<Ino>>,
     queued: Queued,
-    short_reads: ShortReads,
+    inodes: Arc<Inodes>,
 }
 
 impl Notify {
-    pub(crate) fn new(short_reads: ShortReads) -> Notify {
+    pub(crate) fn new(inodes: Arc<Inodes>) -> Notify {
         Notify {
-            short_reads,
+            inodes,
             ..Notify::default()
         }
     }
@@ -47,11 +48,11 @@ impl Notify {
     /// The thread cannot be spawned.
     pub(crate) fn connect(&self, notifier: Notifier) -> std::io::Result<()> {
         let (sender, receiver) = channel();
-        let (queued, reads) = (self.queued.clone(), self.short_reads.clone());
+        let (queued, inodes) = (self.queued.clone(), self.inodes.clone());
         let for_thread = notifier.clone();
         std::thread::Builder::new()
             .name("boomfs-notify".into())
-            .spawn(move || drop_pages(&for_thread, &reads, &receiver, &queued))?;
+            .spawn(move || drop_pages(&for_thread, &inodes, &receiver, &queued))?;
         let _ = self.notifier.set(notifier);
         let _ = self.queue.set(sender);
         Ok(())
@@ -59,7 +60,6 @@ impl Notify {
 
     /// Invalidates cached attributes. Takes no lock that a request could hold.
     pub(crate) fn forget_attributes(&self, ino: Ino) {
-        self.short_reads.inode_updated(ino);
         if let Some(notifier) = self.notifier.get()
             && let Err(error) = notifier.inval_inode(INodeNo(ino.0), -1, 0)
         {
@@ -67,23 +67,29 @@ impl Notify {
         }
     }
 
-    /// Raises the kernel's size of a file by storing its last byte, the only way to do so without being asked. The
-    /// restriction of [`Notify::drop_pages_first`] applies.
-    pub(crate) async fn extend(&self, ino: Ino, offset: u64, last: u8) {
+    /// Drops a file's pages and raises the kernel's size by storing the last byte, the only way to do so without being
+    /// asked. False if a concurrent read has found an earlier end. The restriction of [`Notify::drop_pages_first`]
+    /// applies.
+    pub(crate) async fn extend(&self, ino: Ino, size: u64, last: u8) -> bool {
         let Some(notifier) = self.notifier.get().cloned() else {
-            return;
+            return true;
         };
-        let reads = self.short_reads.clone();
-        let store = move || {
-            if let Err(error) =
-                reads.notify(ino, || notifier.store(INodeNo(ino.0), offset, &[last]))
-            {
-                tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
-            }
+        let inodes = self.inodes.clone();
+        let extend = move || {
+            let dropping = InodeUpdate::begin_blocking(&inodes, ino);
+            invalidate(&notifier, ino);
+            let storing = InodeUpdate::begin_blocking(&inodes, ino);
+            let is_raised = dropping.raise(size, || {
+                if let Err(error) = notifier.store(INodeNo(ino.0), size - 1, &[last]) {
+                    tracing::debug!(%ino, %error, "cannot update the file size in the kernel");
+                }
+            });
+            drop((dropping, storing));
             // A concurrent write may have made the byte obsolete.
-            drop_pages_of(&notifier, &reads, ino);
+            drop_pages_of(&notifier, &inodes, ino);
+            is_raised
         };
-        let _ = tokio::task::spawn_blocking(store).await;
+        tokio::task::spawn_blocking(extend).await.unwrap_or(true)
     }
 
     /// Invalidates all cached directory entries. Before Linux 6.17 this fails, and they stay until their timeout.
@@ -98,10 +104,10 @@ impl Notify {
     /// Invalidates attributes and pages before returning. The calling request must not have any pages locked.
     pub(crate) async fn drop_pages_first(&self, ino: Ino) {
         if let Some(notifier) = self.notifier.get().cloned() {
-            let reads = self.short_reads.clone();
+            let inodes = self.inodes.clone();
             // Must run on a thread that serves no requests.
             let _ =
-                tokio::task::spawn_blocking(move || drop_pages_of(&notifier, &reads, ino)).await;
+                tokio::task::spawn_blocking(move || drop_pages_of(&notifier, &inodes, ino)).await;
         }
     }
 
@@ -116,15 +122,20 @@ impl Notify {
     }
 }
 
-fn drop_pages(notifier: &Notifier, reads: &ShortReads, queue: &Receiver<Ino>, queued: &Queued) {
+fn drop_pages(notifier: &Notifier, inodes: &Inodes, queue: &Receiver<Ino>, queued: &Queued) {
     while let Ok(ino) = queue.recv() {
         queued.lock().remove(&ino);
-        drop_pages_of(notifier, reads, ino);
+        drop_pages_of(notifier, inodes, ino);
     }
 }
 
-fn drop_pages_of(notifier: &Notifier, reads: &ShortReads, ino: Ino) {
-    if let Err(error) = reads.notify(ino, || notifier.inval_inode(INodeNo(ino.0), 0, 0)) {
+fn drop_pages_of(notifier: &Notifier, inodes: &Inodes, ino: Ino) {
+    let _update = InodeUpdate::begin_blocking(inodes, ino);
+    invalidate(notifier, ino);
+}
+
+fn invalidate(notifier: &Notifier, ino: Ino) {
+    if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
         tracing::debug!(%ino, %error, "cannot invalidate the page cache");
     }
 }

@@ -16,7 +16,6 @@ use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
-use crate::short_reads::ShortReads;
 use crate::substitutes::Substitutes;
 use crate::unreleased::Unreleased;
 use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
@@ -41,7 +40,7 @@ pub(crate) struct State {
     pub sync: bool,
     /// Existing directories can be delegated.
     pub delegates_all: bool,
-    pub inodes: Inodes,
+    pub inodes: Arc<Inodes>,
     pub dentries: Dentries,
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
@@ -59,7 +58,6 @@ pub(crate) struct State {
     /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
     pub parents: Mutex<HashMap<Ino, Ino>>,
     pub notify: Notify,
-    pub short_reads: ShortReads,
     pub running: Arc<Counters>,
     /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
@@ -70,14 +68,14 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(client: Client, runtime: Handle, ttl: Duration, sync: bool) -> State {
-        let short_reads = ShortReads::default();
+        let inodes = Arc::<Inodes>::default();
         State {
             client,
             runtime,
             ttl,
             sync,
             delegates_all: false,
-            inodes: Inodes::default(),
+            inodes: inodes.clone(),
             dentries: Dentries::new(ttl),
             substitutes: Substitutes::default(),
             files: Handles::default(),
@@ -92,8 +90,7 @@ impl State {
             requests: Arc::default(),
             retries: Retries::default(),
             parents: Mutex::default(),
-            notify: Notify::new(short_reads.clone()),
-            short_reads,
+            notify: Notify::new(inodes),
             running: Arc::default(),
             closing: Mutex::default(),
             changes: AtomicU64::new(0),
@@ -213,7 +210,6 @@ impl State {
     /// Records attributes as given to the kernel. True if its pages must be dropped.
     fn outdates_pages(&self, attr: &mut Attr, looked_up: bool) -> bool {
         let turn = self.apply_uncommitted(attr);
-        self.short_reads.inode_updated(attr.ino);
         let stale = self.inodes.record_reply(attr, looked_up, turn);
         if stale {
             self.client.forget_places(attr.ino);

@@ -44,6 +44,7 @@ mod mounts;
 mod node_failures;
 mod olg;
 mod open_files;
+mod page_cache;
 mod partitions;
 mod paths;
 mod permissions;

@@ -2,6 +2,7 @@
 
 use super::set_id::CAPABILITY;
 use crate::caller::Requester;
+use crate::inode_update::InodeUpdate;
 use crate::prefetch::Touched;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, inode_at};
@@ -41,6 +42,10 @@ impl State {
                 self.prepare_chown(requester, ino, &mut change).await?;
             }
         }
+        let truncation = match resizes {
+            true => Some(InodeUpdate::begin(&self.inodes, ino).await),
+            false => None,
+        };
         let set = |client| self.setattr_in_parts(client, &caller, ino, change.clone(), by_handle);
         let result = match is_one_command {
             true => self.change_attributes(ticket, ino, set).await?,
@@ -48,11 +53,13 @@ impl State {
         };
         self.changed_only(Some(&[Touched::Inode(ino)]));
         let attr = result.map_err(|error| failed_inode("setattr", &error))?;
-        // During a truncation, the kernel blocks the writeback that dropping pages waits for.
-        if !resizes {
-            self.hide_padding(&attr).await;
-        }
+        let update = match truncation {
+            // During a truncation, the kernel blocks the writeback that dropping pages waits for.
+            Some(update) => update,
+            None => self.hide_padding(&attr).await,
+        };
         let shown = self.present(attr, false);
+        update.changed(resizes.then_some(shown.size), ticket.thread);
         if restore.is_some() {
             self.put_xattr(&caller, ino, CAPABILITY, restore, None)
                 .await?;

@@ -7,6 +7,7 @@
 use crate::caller::Requester;
 use crate::convert::OpenMode;
 use crate::handles::OpenFile;
+use crate::inode_update::InodeUpdate;
 use crate::inodes::Version;
 use crate::procfs;
 use crate::requests::Ticket;
@@ -106,14 +107,10 @@ impl State {
             false => self.check_open(ticket, file.ino).await?,
         };
         let turn = self.apply_uncommitted(&mut attr);
-        if truncate {
-            self.inodes.kernel_resized(file.ino, None);
-        } else {
+        if !truncate {
             self.publish_growth(file, &attr).await;
         }
-        if let Some(delay) = self.short_reads.delay(file.ino) {
-            tokio::time::sleep(delay).await;
-        }
+        let _update = InodeUpdate::begin(&self.inodes, file.ino).await;
         let flags = self.open_flags(file, &attr, truncate, turn);
         if only_reads && turn.is_none() {
             file.reader.use_prefetched(attr.contents);
@@ -149,9 +146,11 @@ impl State {
         leased.map_err(fail)?;
         self.written_by(requester, file.ino, Some(kill_set_id))
             .await?;
+        let update = InodeUpdate::begin(&self.inodes, file.ino).await;
         let attr = self.set_size(&Caller::CHECKED, file.ino, 0).await;
         self.changed();
-        attr.map_err(fail)
+        attr.inspect(|_| update.changed(Some(0), ticket.thread))
+            .map_err(fail)
     }
 
     fn open_flags(
@@ -316,8 +315,7 @@ impl State {
         let wrote = wrote.inspect_err(|_| self.distrust_pages(file.ino));
         let wrote = wrote.map_err(fail)?;
         self.inodes
-            .kernel_resized(file.ino, Some(offset + u64::from(length)));
-        self.short_reads.inode_updated(file.ino);
+            .kernel_extended(file.ino, offset + u64::from(length));
         let stale = self.inodes.wrote(file.ino, &wrote);
         // The kernel caches an append at its own idea of the end of the file, which may be stale.
         if stale || wrote.offset != offset {
@@ -508,7 +506,7 @@ impl State {
         match u32::try_from(copied.map_err(fail)?) {
             Ok(copied) if copied > 0 => {
                 let end = to_offset + u64::from(copied);
-                self.inodes.kernel_resized(to.ino, Some(end));
+                self.inodes.kernel_extended(to.ino, end);
                 Ok(copied)
             }
             _ => Err(Errno::EOPNOTSUPP),
@@ -551,7 +549,7 @@ impl State {
             done = writer.punch(offset..end).await;
         }
         if !keeps_size && done.is_ok() {
-            let resized = |(): &()| self.inodes.kernel_resized(file.ino, Some(end));
+            let resized = |(): &()| self.inodes.kernel_extended(file.ino, end);
             done = writer.extend(end).await.inspect(resized);
         }
         self.record_flush(writer, &done);
@@ -645,9 +643,6 @@ impl State {
             self.changed();
         }
         self.inodes.closed(file.ino);
-        if self.inodes.opens(file.ino) == 0 {
-            self.short_reads.forget(file.ino);
-        }
         self.client.note_close(file.ino);
     }
 }

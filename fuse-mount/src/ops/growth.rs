@@ -7,48 +7,50 @@
 )]
 
 use crate::handles::OpenFile;
+use crate::inode_update::InodeUpdate;
 use crate::state::State;
 use boomfs_client::{Attr, Error};
 use std::time::Duration;
 
 /// How long attributes wait for the DataNodes, so that `stat` works without them.
 const LAST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An attempt fails if it overlaps a read that began before the growth, or another truncation.
+const ATTEMPTS: usize = 10;
 
 impl State {
     /// For a writer's open or lock. A write with `RWF_APPEND` goes to the kernel's size without revalidating it, and
     /// reaches the mount as an ordinary write.
     pub(super) async fn publish_growth(&self, file: &OpenFile, attr: &Attr) {
-        if !file.opened.write || file.opened.append || !self.has_grown_elsewhere(attr) {
-            return;
-        }
-        self.drop_old(attr.clone()).await;
-        if let Ok(Some(last)) = self.last_byte(attr).await {
-            self.raise_size(attr, last).await;
+        if file.opened.write && !file.opened.append && self.has_grown_elsewhere(attr) {
+            self.drop_old(attr.clone()).await;
+            self.raise_size(attr, Duration::MAX).await;
         }
     }
 
-    /// Precedes a reply with attributes. The kernel would raise the size before it drops the pages, and another thread
-    /// could read the padding meanwhile.
-    pub(super) async fn hide_padding(&self, attr: &Attr) {
+    /// Precedes a reply with attributes, which must be recorded before the update ends. The kernel would raise the size
+    /// before it drops the pages, and another thread could read the padding meanwhile.
+    pub(super) async fn hide_padding(&self, attr: &Attr) -> InodeUpdate<'_> {
+        let update = InodeUpdate::begin(&self.inodes, attr.ino).await;
         if !self.would_expose_padding(attr) {
-            return;
+            return update;
         }
+        drop(update);
         self.client.forget_places(attr.ino);
-        let Ok(Ok(last)) = tokio::time::timeout(LAST_BYTE_TIMEOUT, self.last_byte(attr)).await
-        else {
-            return;
-        };
-        self.notify.drop_pages_first(attr.ino).await;
-        if let Some(last) = last {
-            self.raise_size(attr, last).await;
+        let has_read = self.raise_size(attr, LAST_BYTE_TIMEOUT).await;
+        let update = InodeUpdate::begin(&self.inodes, attr.ino).await;
+        if !has_read {
+            self.inodes.kernel_extended(attr.ino, attr.size);
+        } else if self.would_expose_padding(attr) {
+            // The file has been truncated again. The kernel now ignores the reply, unless it is that to a change.
+            self.inodes
+                .with_size(attr.ino, |size, now| size.raising(attr.size, now));
+            self.notify.drop_pages_first(attr.ino).await;
         }
+        update
     }
 
-    /// New permissions take precedence, because the kernel ignores a reply that follows an invalidation.
     pub(super) fn would_expose_padding(&self, attr: &Attr) -> bool {
-        self.inodes.has_reader(attr.ino)
-            && self.has_grown_elsewhere(attr)
-            && self.inodes.has_same_permissions(attr)
+        self.inodes.would_expose_padding(attr) && self.client.turn(attr.ino).is_none()
     }
 
     fn has_grown_elsewhere(&self, attr: &Attr) -> bool {
@@ -61,10 +63,20 @@ impl State {
         Ok(reader.read_at(attr.size - 1, 1).await?.first().copied())
     }
 
-    async fn raise_size(&self, attr: &Attr, last: u8) {
-        if self.has_grown_elsewhere(attr) {
-            self.notify.extend(attr.ino, attr.size - 1, last).await;
-            self.inodes.kernel_resized(attr.ino, Some(attr.size));
+    /// False if the file cannot be read.
+    async fn raise_size(&self, attr: &Attr, timeout: Duration) -> bool {
+        for _ in 0..ATTEMPTS {
+            let Ok(Ok(last)) = tokio::time::timeout(timeout, self.last_byte(attr)).await else {
+                return false;
+            };
+            let Some(last) = last.filter(|_| self.has_grown_elsewhere(attr)) else {
+                return true;
+            };
+            if self.notify.extend(attr.ino, attr.size, last).await {
+                return true;
+            }
+            self.client.forget_places(attr.ino);
         }
+        true
     }
 }

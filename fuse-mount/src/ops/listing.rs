@@ -8,6 +8,7 @@ use crate::convert::{entry_ttl, file_attr, file_type};
 use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
 };
+use crate::inode_update::InodeUpdate;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{At, Attr, Caller, Entry, Error, Ino, Kind, errno};
@@ -280,7 +281,7 @@ impl State {
 
     /// Returns a row's attributes and how long the kernel may cache them. Increments its lookup count, except for `.`
     /// and `..`.
-    pub(crate) fn present_row(
+    pub(crate) async fn present_row(
         &self,
         dir: Ino,
         row: &Row<'_>,
@@ -291,16 +292,12 @@ impl State {
         }
         // The kernel must not keep attributes that are older than those it had.
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
-        let ino = row.attr.ino;
-        let kept_size = self
-            .would_expose_padding(row.attr)
-            .then(|| self.inodes.kernel_size(ino));
-        let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
-        if let Some(size) = kept_size {
+        let _update = InodeUpdate::begin(&self.inodes, row.attr.ino).await;
+        if self.would_expose_padding(row.attr) {
             // The kernel now ignores these attributes, and requests them again.
-            self.notify.forget_attributes(ino);
-            self.inodes.kernel_shrunk(ino, size);
+            self.notify.forget_attributes(row.attr.ino);
         }
+        let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
         self.dentries
             .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
         self.inodes.placed(&attr, dir);

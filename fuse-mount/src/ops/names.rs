@@ -2,6 +2,7 @@
 
 use super::final_lookups::Found;
 use crate::convert::{file_attr, is_checked_later};
+use crate::inode_update::InodeUpdate;
 use crate::prefetch::Touched;
 use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, name_of};
@@ -75,6 +76,7 @@ impl State {
                 let attr = match self.find_entry(ticket, at).await? {
                     Found::Entry(attr) => attr,
                     Found::InReplacement(attr) => {
+                        let _update = self.hide_padding(&attr).await;
                         return Ok((self.present(attr, true), Duration::ZERO));
                     }
                 };
@@ -87,7 +89,7 @@ impl State {
                 attr
             }
         };
-        self.hide_padding(&attr).await;
+        let _update = self.hide_padding(&attr).await;
         Ok((self.present(attr, true), self.ttl))
     }
 
@@ -193,7 +195,11 @@ impl State {
         let change = |client: Client| async move { client.link(caller, ino, at).await };
         let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(at, made.map_err(|error| failed("link", &error))?))
+        let attr = made.map_err(|error| failed("link", &error))?;
+        let update = self.hide_padding(&attr).await;
+        let shown = self.present_entry(at, attr);
+        update.changed(None, ticket.thread);
+        Ok(shown)
     }
 
     pub(crate) async fn unlink(
@@ -209,8 +215,10 @@ impl State {
             .as_ref()
             .map(|attr| [Touched::name(at), Touched::Inode(attr.ino)]);
         self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
-        done.map_err(|error| failed("unlink", &error))?;
+        let attr = done.map_err(|error| failed("unlink", &error))?;
         self.dentries.removed(at);
+        let update = InodeUpdate::begin(&self.inodes, attr.ino).await;
+        update.changed(None, ticket.thread);
         Ok(())
     }
 
@@ -279,7 +287,7 @@ impl State {
     pub(crate) async fn getattr(&self, ino: Ino) -> Result<FileAttr, Errno> {
         match self.client.getattr(&Caller::CHECKED, ino).await {
             Ok(attr) => {
-                self.hide_padding(&attr).await;
+                let _update = self.hide_padding(&attr).await;
                 Ok(self.present_revalidated(attr).await)
             }
             Err(error) => match self.inodes.removed(ino) {

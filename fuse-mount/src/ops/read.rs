@@ -1,11 +1,17 @@
 //! Read requests.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a mount uses the real kernel and clock"
+)]
 
 use crate::handles::OpenFile;
-use crate::short_reads::ShortRead;
+use crate::inode_update::RETRY;
+use crate::kernel_size::{ShortRead, Verdict};
 use crate::state::{State, failed_inode};
-use boomfs_client::Error;
+use boomfs_client::{Error, Ino};
 use bytes::Bytes;
 use fuser::Errno;
+use std::time::Instant;
 
 impl State {
     /// `is_cached` means that the reply fills the page cache.
@@ -14,45 +20,55 @@ impl State {
         file: &OpenFile,
         offset: u64,
         size: u32,
+        thread: u32,
         is_cached: bool,
     ) -> Result<Bytes, Errno> {
-        let data = self.read_current(file, offset, size).await?;
-        if !is_cached || data.len() == size as usize {
-            return Ok(data);
-        }
-        let read = ShortRead {
-            requested: offset..offset + u64::from(size),
-            end: offset + data.len() as u64,
-            is_writer: self.client.turn(file.ino).is_some(),
-        };
-        let kernel_size = || self.inodes.kernel_size(file.ino);
-        if !self.short_reads.accept(file.ino, &read, kernel_size).await {
-            // If the kernel does not repeat the read, the program can.
-            return Err(Errno::EINTR);
-        }
-        self.inodes.kernel_shrunk(file.ino, read.end);
-        Ok(data)
-    }
-
-    async fn read_current(&self, file: &OpenFile, offset: u64, size: u32) -> Result<Bytes, Errno> {
-        let size = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
+        let arrived = Instant::now();
+        let length = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
         self.inodes.reading(file.ino);
         if !file.opened.write {
-            let next = self.scans().read(file.ino, offset, size as u64);
+            let next = self.scans().read(file.ino, offset, u64::from(size));
             for file in next {
                 self.prefetch(file.ino, file.contents, file.size);
             }
         }
         loop {
             let before = self.inodes.kernel_size(file.ino);
-            let data = file.reader.read_at(offset, size).await.map_err(fail)?;
-            // An end of the file must not be older than a larger size that the kernel has learned meanwhile.
-            let end = offset + data.len() as u64;
-            if data.len() == size || self.inodes.kernel_size(file.ino) <= before.max(end) {
+            let data = file.reader.read_at(offset, length).await.map_err(fail)?;
+            if data.len() == length {
                 return Ok(data);
             }
+            let read = ShortRead {
+                requested: offset..offset + u64::from(size),
+                end: offset + data.len() as u64,
+                thread,
+                arrived,
+                is_writer: self.client.turn(file.ino).is_some(),
+            };
+            // An end of the file must not be older than a larger size that the kernel has learned meanwhile.
+            while self.inodes.kernel_size(file.ino) <= before.max(read.end) {
+                match is_cached.then(|| self.decide(file.ino, &read)).flatten() {
+                    None | Some(Verdict::Answer) => return Ok(data),
+                    Some(Verdict::Wait) => tokio::time::sleep(RETRY).await,
+                    // If the kernel does not repeat the read, the program can.
+                    Some(Verdict::Refuse | Verdict::InvalidateAndRefuse) => {
+                        return Err(Errno::EINTR);
+                    }
+                }
+            }
         }
+    }
+
+    fn decide(&self, ino: Ino, read: &ShortRead) -> Option<Verdict> {
+        self.inodes.with_size(ino, |size, now| {
+            let verdict = size.short_read(read, now);
+            // Under the lock, so that no other refusal overtakes it.
+            if verdict == Verdict::InvalidateAndRefuse {
+                self.notify.forget_attributes(ino);
+            }
+            verdict
+        })
     }
 }

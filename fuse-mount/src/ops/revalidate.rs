@@ -53,8 +53,12 @@ async fn may_be_bind(ticket: &Ticket) -> bool {
 }
 
 impl State {
-    /// Notes in the ticket whether its request completes a retry.
+    /// Records that the thread has resumed, and notes in the ticket whether its request completes a retry.
     pub(crate) async fn admit(&self, ticket: &Ticket) {
+        if let Some(ino) = ticket.inodes[0].filter(|_| ticket.call != Call::Read) {
+            self.inodes
+                .with_size(ino, |size, _| size.resumed(ticket.thread));
+        }
         if is_operation(ticket.call)
             && let Some(retry) = self.retry_of(ticket).await
         {

@@ -1,0 +1,178 @@
+//! Reads through the page cache of a file that changes while it is open.
+
+use crate::{MINUTE, test_env};
+use anyhow::{Result, ensure};
+use boomfs_tests::{Mounts, eventually};
+use rustix::fs::{AtFlags, StatxFlags, statx};
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+use std::time::Instant;
+
+/// S12.
+#[test]
+fn an_open_reader_sees_every_change_that_fstat_shows() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("state");
+    fs::write(&here, "v0")?;
+    let reader = File::open(there)?;
+    for version in ["v0", "v1", "v2", "longer v3", "longer v4"] {
+        File::options()
+            .write(true)
+            .open(&here)?
+            .write_all(version.as_bytes())?;
+        let modified = fs::metadata(&here)?.modified()?;
+        eventually(MINUTE, "the new mtime", || {
+            ensure!(reader.metadata()?.modified()? == modified);
+            Ok(())
+        })?;
+        let mut read = vec![0; 64];
+        let length = reader.read_at(&mut read, 0)?;
+        read.truncate(length);
+        assert_eq!(String::from_utf8(read)?, version);
+    }
+    drop(reader);
+    mounts.stop()
+}
+
+/// S11, S12. The kernel's readahead sends concurrent requests before and beyond the new end of the file.
+#[test]
+fn a_file_that_another_mount_has_truncated_is_read_to_its_new_end() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    for round in 0..100 {
+        let [here, there] = mounts.files(&format!("f{round}"));
+        let length = 5000 + 500 * round;
+        fs::write(&here, vec![1; 200_000])?;
+        let held = File::open(&there)?;
+        File::options().write(true).open(&here)?.set_len(length)?;
+        let mut reader = match round % 4 {
+            0 => File::open(&there)?,
+            1 => File::open(format!("/proc/self/fd/{}", held.as_raw_fd()))?,
+            _ => held,
+        };
+        // `read_to_end` would refresh the size with `fstat`, and hide EINTR.
+        let (mut read, mut buffer) = (0, [0; 8192]);
+        while let count @ 1.. = reader.read(&mut buffer)? {
+            assert!(!buffer[..count].contains(&0), "round {round}, {read}");
+            read += count as u64;
+        }
+        // An earlier open may have prefetched the old contents.
+        let is_old = round % 4 > 1 && read > length;
+        assert!(read == length || is_old, "round {round}, {read}");
+    }
+    mounts.stop()
+}
+
+/// S12.
+#[test]
+fn concurrent_readers_get_no_zeros_beyond_the_end_of_a_truncated_file() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    for round in 0..50 {
+        let [here, there] = mounts.files(&format!("f{round}"));
+        fs::write(&here, vec![1; 200_000])?;
+        let held = &File::open(&there)?;
+        File::options().write(true).open(&here)?.set_len(5000)?;
+        std::thread::scope(|threads| {
+            for offset in (5000..200_000).step_by(30_000) {
+                threads.spawn(move || {
+                    let read = held.read_exact_at(&mut [0], offset).map_err(|e| e.kind());
+                    assert_eq!(
+                        read,
+                        Err(ErrorKind::UnexpectedEof),
+                        "round {round}, {offset}"
+                    );
+                });
+            }
+        });
+    }
+    mounts.stop()
+}
+
+/// S12. The kernel drops the last page of a large file long after it has raised the size.
+#[test]
+fn a_reader_at_the_end_gets_no_zeros_when_another_thread_notices_an_append() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("log");
+    let length = 8_000_100;
+    fs::write(&here, vec![1; length])?;
+    let held = File::open(&there)?;
+    for end in (length as u64..).take(20) {
+        ensure!(fs::read(&there)?.len() as u64 == end);
+        File::options().append(true).open(&here)?.write_all(&[2])?;
+        let (mut byte, deadline) = ([9], Instant::now() + MINUTE);
+        std::thread::scope(|threads| {
+            let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+            let held = &held;
+            threads.spawn(move || statx(held, "", flags, StatxFlags::SIZE).unwrap());
+            while held.read_at(&mut byte, end)? == 0 {
+                ensure!(Instant::now() < deadline, "the append is not visible");
+            }
+            Ok(())
+        })?;
+        assert_eq!(byte, [2], "offset {end}");
+    }
+    drop(held);
+    mounts.stop()
+}
+
+/// S12. Each of these replies carries the new size.
+#[test]
+fn a_reader_sees_an_append_after_a_listing_a_link_or_a_change_of_times() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("log");
+    let length = 8_000_100;
+    fs::write(&here, vec![1; length])?;
+    let (held, dir) = (File::open(&there)?, mounts.place(1)?);
+    for end in (length as u64..).take(12) {
+        ensure!(fs::read(&there)?.len() as u64 == end);
+        File::options().append(true).open(&here)?.write_all(&[2])?;
+        let notice = || match end % 3 {
+            0 => fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop)),
+            1 => fs::hard_link(&there, dir.join(end.to_string())),
+            _ => held.set_modified(std::time::UNIX_EPOCH),
+        };
+        let (mut byte, deadline) = ([9], Instant::now() + MINUTE);
+        std::thread::scope(|threads| {
+            threads.spawn(|| notice().unwrap());
+            while held.read_at(&mut byte, end)? == 0 {
+                ensure!(Instant::now() < deadline, "the append is not visible");
+            }
+            Ok(())
+        })?;
+        assert_eq!(byte, [2], "offset {end}");
+    }
+    drop(held);
+    mounts.stop()
+}
+
+#[test]
+fn fstat_shows_an_append_without_datanodes() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("log");
+    fs::write(&here, vec![1; 200_000])?;
+    let held = File::open(there)?;
+    held.read_exact_at(&mut [0], 199_999)?;
+    let mut writer = File::options().append(true).open(&here)?;
+    writer.write_all(&[2])?;
+    writer.sync_all()?;
+    drop(writer);
+    mounts.kill_datanodes()?;
+    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+    assert_eq!(statx(&held, "", flags, StatxFlags::SIZE)?.stx_size, 200_001);
+    drop(held);
+    mounts.kill(0)?;
+    mounts.stop()
+}
