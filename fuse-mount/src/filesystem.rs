@@ -459,6 +459,7 @@ impl Filesystem for FuseHandler {
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
+            let _pending = state.writes.begin(file.ino, offset, data.len());
             state.written_by(&requester, file.ino, Some(set_id)).await?;
             state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await
         },

@@ -29,6 +29,7 @@ mod mount;
 mod mountinfo;
 mod notify;
 mod ops;
+mod pending_writes;
 mod prefetch;
 mod preflight;
 mod procfs;

@@ -12,6 +12,7 @@ use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::notify::Notify;
+use crate::pending_writes::PendingWrites;
 use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
 use crate::retries::Retries;
@@ -44,6 +45,7 @@ pub(crate) struct State {
     pub dentries: Dentries,
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
+    pub writes: PendingWrites,
     pub releasing: Releasing,
     pub deferred: DeferredFlushes,
     pub dirs: Handles<OpenDir>,
@@ -79,6 +81,7 @@ impl State {
             dentries: Dentries::new(ttl),
             substitutes: Substitutes::default(),
             files: Handles::default(),
+            writes: PendingWrites::default(),
             releasing: Releasing::default(),
             deferred: DeferredFlushes::default(),
             dirs: Handles::default(),

@@ -176,3 +176,33 @@ fn fstat_shows_an_append_without_datanodes() -> Result<()> {
     mounts.kill(0)?;
     mounts.stop()
 }
+
+/// S13. After a truncation, the next open invalidates the pages, while the write waits for its lease.
+#[test]
+fn a_read_during_a_write_leaves_no_old_contents_in_the_cache() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [file, _] = mounts.files("f");
+    fs::write(&file, [0; 1000])?;
+    let write = || -> Result<()> {
+        for round in 1..=100 {
+            let writer = File::options().read(true).write(true).open(&file)?;
+            let mut read = [0; 1000];
+            writer.set_len(1000)?;
+            writer.read_exact_at(&mut read, 0)?;
+            writer.write_all_at(&[round; 1000], 0)?;
+            writer.read_exact_at(&mut read, 0)?;
+            ensure!(read == [round; 1000], "round {round} read {}", read[0]);
+        }
+        Ok(())
+    };
+    std::thread::scope(|threads| {
+        let writer = threads.spawn(write);
+        while !writer.is_finished() {
+            fs::read(&file)?;
+        }
+        writer.join().unwrap()
+    })?;
+    mounts.stop()
+}

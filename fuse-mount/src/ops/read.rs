@@ -34,14 +34,21 @@ impl State {
                 self.prefetch(file.ino, file.contents, file.size);
             }
         }
+        let requested = offset..offset + u64::from(size);
+        let wait_for_write = async || is_cached && self.writes.wait(file.ino, &requested).await;
         loop {
+            while wait_for_write().await {}
             let before = self.inodes.kernel_size(file.ino);
             let data = file.reader.read_at(offset, length).await.map_err(fail)?;
+            // The kernel can send a write later than the read that follows it.
+            if wait_for_write().await {
+                continue;
+            }
             if data.len() == length {
                 return Ok(data);
             }
             let read = ShortRead {
-                requested: offset..offset + u64::from(size),
+                requested: requested.clone(),
                 end: offset + data.len() as u64,
                 thread,
                 arrived,
