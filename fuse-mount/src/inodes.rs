@@ -44,9 +44,11 @@ struct Inode {
     opens: u64,
     told: Option<Version>,
     data: Option<u64>,
+    /// The highest content version in any attributes, open or lock.
+    newest: u64,
     /// The kernel has read or written since [`Inodes::record_reply`] last had its pages dropped.
     has_pages: bool,
-    /// The kernel has read the file at some time.
+    /// The file has been read, or opened only for reading, at some time.
     was_read: bool,
     /// The mode, owner and group in the last attributes.
     permissions: [u32; 3],
@@ -79,7 +81,11 @@ impl Inode {
         self.was_read
             && self.opens > 0
             && self.size.min() < attr.size
-            && self.permissions == [attr.mode, attr.uid, attr.gid]
+            && self.has_permissions_of(attr)
+    }
+
+    fn has_permissions_of(&self, attr: &Attr) -> bool {
+        self.permissions == [attr.mode, attr.uid, attr.gid]
     }
 
     fn record_size(&mut self, attr: &Attr, is_writer: bool) {
@@ -155,6 +161,7 @@ impl Inodes {
             let stale = inode.is_stale(version.contents, turn);
             inode.has_pages &= !stale;
             inode.told = Some(version);
+            inode.newest = inode.newest.max(version.contents);
             inode.record_size(attr, turn.is_some());
             inode.permissions = [attr.mode, attr.uid, attr.gid];
             inode.copy_up &= attr.nlink == 0;
@@ -169,6 +176,11 @@ impl Inodes {
             inode.data = inode.data.filter(|_| !stale).map(newest);
             stale && inode.opens > 0
         })
+    }
+
+    /// Counts a reply whose attributes the kernel ignores.
+    pub(crate) fn count_lookup(&self, ino: Ino) {
+        self.with(|table| table.entry(ino).or_default().lookups += 1);
     }
 
     /// Records that the attributes given last were requested at this earlier time.
@@ -219,6 +231,11 @@ impl Inodes {
         })
     }
 
+    /// A program has opened a file only for reading.
+    pub(crate) fn will_read(&self, ino: Ino) {
+        self.with(|table| table.entry(ino).or_default().was_read = true);
+    }
+
     /// The kernel is about to fill pages of a file.
     pub(crate) fn reading(&self, ino: Ino) {
         self.with(|table| {
@@ -234,6 +251,14 @@ impl Inodes {
             table
                 .get(&attr.ino)
                 .is_some_and(|inode| inode.would_expose_padding(attr))
+        })
+    }
+
+    /// Whether attributes have an earlier version of an open file, and no other permissions.
+    pub(crate) fn is_superseded(&self, attr: &Attr) -> bool {
+        self.with(|table| {
+            let open = table.get(&attr.ino).filter(|inode| inode.opens > 0);
+            open.is_some_and(|inode| attr.contents < inode.newest && inode.has_permissions_of(attr))
         })
     }
 
@@ -374,6 +399,7 @@ impl Inodes {
             };
             inode.data = Some(version.contents);
             inode.told = Some(version);
+            inode.newest = inode.newest.max(version.contents);
             advice
         })
     }
@@ -464,6 +490,7 @@ impl Inodes {
             };
             let is_known = inode.told == Some(version) && inode.holds(version.contents, turn);
             (inode.told, inode.data) = (Some(version), Some(version.contents));
+            inode.newest = inode.newest.max(version.contents);
             !is_known
         })
     }

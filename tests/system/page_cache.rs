@@ -8,7 +8,46 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
+
+/// Repeats each step on its own thread until `work` returns.
+fn while_repeating(
+    steps: &[&(dyn Fn() -> Result<()> + Sync)],
+    work: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let is_done = &AtomicBool::new(false);
+    std::thread::scope(|threads| {
+        let mut running = Vec::new();
+        for step in steps {
+            running.push(threads.spawn(move || -> Result<()> {
+                while !is_done.load(Ordering::Relaxed) {
+                    step()?;
+                }
+                Ok(())
+            }));
+        }
+        let result = work();
+        is_done.store(true, Ordering::Relaxed);
+        running
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap())
+            .and(result)
+    })
+}
+
+fn read_without_fstat(path: &Path) -> Result<Vec<u8>> {
+    let mut contents = Vec::new();
+    File::open(path)?
+        .take(u64::MAX)
+        .read_to_end(&mut contents)?;
+    Ok(contents)
+}
+
+fn list(dir: &Path) -> std::io::Result<()> {
+    fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop))
+}
 
 /// S12.
 #[test]
@@ -138,7 +177,7 @@ fn a_reader_sees_an_append_after_a_listing_a_link_or_a_change_of_times() -> Resu
         ensure!(fs::read(&there)?.len() as u64 == end);
         File::options().append(true).open(&here)?.write_all(&[2])?;
         let notice = || match end % 3 {
-            0 => fs::read_dir(dir)?.try_for_each(|entry| entry.map(drop)),
+            0 => list(dir),
             1 => fs::hard_link(&there, dir.join(end.to_string())),
             _ => held.set_modified(std::time::UNIX_EPOCH),
         };
@@ -197,12 +236,32 @@ fn a_read_during_a_write_leaves_no_old_contents_in_the_cache() -> Result<()> {
         }
         Ok(())
     };
-    std::thread::scope(|threads| {
-        let writer = threads.spawn(write);
-        while !writer.is_finished() {
-            fs::read(&file)?;
+    while_repeating(&[&|| read_without_fstat(&file).map(drop)], write)?;
+    mounts.stop()
+}
+
+/// S11. A listing may have attributes that are a second old.
+#[test]
+fn concurrent_listings_do_not_end_a_read_early() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let ([here, there], dir) = (mounts.files("log"), mounts.place(1)?);
+    fs::write(&here, "")?;
+    while_repeating(&[&|| Ok(list(dir)?)], || {
+        for round in 1..=200 {
+            File::options()
+                .append(true)
+                .open(&here)?
+                .write_all(&[1; 100])?;
+            let read = read_without_fstat(&there)?;
+            ensure!(
+                read == vec![1; 100 * round],
+                "round {round}: {} bytes",
+                read.len()
+            );
         }
-        writer.join().unwrap()
+        Ok(())
     })?;
     mounts.stop()
 }

@@ -113,6 +113,7 @@ impl State {
         let _update = InodeUpdate::begin(&self.inodes, file.ino).await;
         let flags = self.open_flags(file, &attr, truncate, turn);
         if only_reads && turn.is_none() {
+            self.inodes.will_read(file.ino);
             file.reader.use_prefetched(attr.contents);
         }
         Ok(flags)

@@ -293,11 +293,12 @@ impl State {
         // The kernel must not keep attributes that are older than those it had.
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
         let _update = InodeUpdate::begin(&self.inodes, row.attr.ino).await;
-        if self.would_expose_padding(row.attr) {
-            // The kernel now ignores these attributes, and requests them again.
-            self.notify.forget_attributes(row.attr.ino);
-        }
-        let (attr, ttl) = self.present_fetched(row.attr.clone(), fetched);
+        let is_unsafe = is_outdated
+            && (self.inodes.is_superseded(row.attr) || self.would_expose_padding(row.attr));
+        let (attr, ttl) = match is_unsafe {
+            true => (self.present_ignored(row.attr.clone()), Duration::ZERO),
+            false => self.present_fetched(row.attr.clone(), fetched),
+        };
         self.dentries
             .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
         self.inodes.placed(&attr, dir);
@@ -307,6 +308,14 @@ impl State {
             entry_ttl(&attr, ttl)
         };
         (attr, ttl)
+    }
+
+    /// Makes the kernel ignore a row's attributes. An older size would end a concurrent read early.
+    fn present_ignored(&self, mut attr: Attr) -> FileAttr {
+        self.notify.forget_attributes(attr.ino);
+        self.inodes.count_lookup(attr.ino);
+        self.apply_uncommitted(&mut attr);
+        file_attr(&attr)
     }
 
     /// Undoes the lookup count of a row that did not fit in the reply.
