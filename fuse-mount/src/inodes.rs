@@ -48,6 +48,12 @@ struct Inode {
     newest: u64,
     /// The kernel has read or written since [`Inodes::record_reply`] last had its pages dropped.
     has_pages: bool,
+    /// The kernel has read or written at some time.
+    had_pages: bool,
+    /// How often the kernel's caches were found to be stale. `told` and `data` change then, before the invalidation.
+    outdated: u64,
+    /// The value of `outdated` at the start of the last completed invalidation.
+    invalidated: u64,
     /// The file has been read, or opened only for reading, at some time.
     was_read: bool,
     /// The mode, owner and group in the last attributes.
@@ -160,6 +166,7 @@ impl Inodes {
             inode.lookups = inode.lookups.saturating_add(u64::from(looked_up));
             let stale = inode.is_stale(version.contents, turn);
             inode.has_pages &= !stale;
+            inode.outdated += u64::from(stale && inode.opens > 0);
             inode.told = Some(version);
             inode.newest = inode.newest.max(version.contents);
             inode.record_size(attr, turn.is_some());
@@ -240,7 +247,7 @@ impl Inodes {
     pub(crate) fn reading(&self, ino: Ino) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
-                inode.has_pages = true;
+                (inode.has_pages, inode.had_pages) = (true, true);
                 inode.was_read = true;
             }
         });
@@ -400,6 +407,8 @@ impl Inodes {
             inode.data = Some(version.contents);
             inode.told = Some(version);
             inode.newest = inode.newest.max(version.contents);
+            inode.outdated +=
+                u64::from(!advice.keep_cache && (inode.had_pages || advice.forget_attributes));
             advice
         })
     }
@@ -410,6 +419,8 @@ impl Inodes {
                 inode.opens = inode.opens.saturating_sub(1);
                 if inode.opens == 0 {
                     inode.size.closed();
+                    // Either an open has dropped the pages, or `data` makes the next one do so.
+                    inode.invalidated = inode.outdated;
                 }
                 inode.confirmed = Some(Instant::now());
             }
@@ -426,7 +437,7 @@ impl Inodes {
                 return false;
             };
             let stale = inode.is_stale(contents, Some(wrote.turn));
-            inode.has_pages = true;
+            (inode.has_pages, inode.had_pages) = (true, true);
             inode.data = inode.data.filter(|_| !stale).and(Some(contents));
             inode.told = Some(Version {
                 contents,
@@ -491,7 +502,8 @@ impl Inodes {
             let is_known = inode.told == Some(version) && inode.holds(version.contents, turn);
             (inode.told, inode.data) = (Some(version), Some(version.contents));
             inode.newest = inode.newest.max(version.contents);
-            !is_known
+            inode.outdated += u64::from(!is_known);
+            inode.invalidated < inode.outdated
         })
     }
 
@@ -521,6 +533,27 @@ impl Inodes {
                 .get(&attr.ino)
                 .is_some_and(|inode| inode.size.min() < attr.size)
         })
+    }
+
+    /// Whether the caches of an open file were found to be stale, and their invalidation is not known to be complete.
+    pub(crate) fn awaits_invalidation(&self, ino: Ino) -> bool {
+        self.with(|table| {
+            table
+                .get(&ino)
+                .is_some_and(|inode| inode.invalidated < inode.outdated)
+        })
+    }
+
+    /// Records that `send` invalidates the kernel's attributes and pages.
+    pub(crate) fn invalidate(&self, ino: Ino, send: impl FnOnce()) {
+        let outdated = self.with(|table| table.get(&ino).map_or(0, |inode| inode.outdated));
+        send();
+        self.with(|table| {
+            // The inode may have been forgotten and looked up again.
+            if let Some(inode) = table.get_mut(&ino) {
+                inode.invalidated = outdated.clamp(inode.invalidated, inode.outdated);
+            }
+        });
     }
 
     /// Marks the version in the page cache as unknown.

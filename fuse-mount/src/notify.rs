@@ -131,7 +131,7 @@ fn drop_pages(notifier: &Notifier, inodes: &Inodes, queue: &Receiver<Ino>, queue
 
 fn drop_pages_of(notifier: &Notifier, inodes: &Inodes, ino: Ino) {
     let _update = InodeUpdate::begin_blocking(inodes, ino);
-    invalidate(notifier, ino);
+    inodes.invalidate(ino, || invalidate(notifier, ino));
 }
 
 fn invalidate(notifier: &Notifier, ino: Ino) {

@@ -204,10 +204,19 @@ impl State {
             // size.
             return self.present(attr, false);
         }
-        if self.outdates_pages(&mut attr, false) {
-            self.notify.drop_pages_first(attr.ino).await;
+        // A single descriptor's own open has dropped the pages.
+        if self.outdates_pages(&mut attr, false) || self.inodes.opens(attr.ino) > 1 {
+            self.finish_invalidation(attr.ino).await;
         }
         convert::file_attr(&attr)
+    }
+
+    /// Drops stale pages, including those that a concurrent request has found and may not have dropped yet.
+    pub(crate) async fn finish_invalidation(&self, ino: Ino) {
+        if self.inodes.awaits_invalidation(ino) {
+            self.client.forget_places(ino);
+            self.notify.drop_pages_first(ino).await;
+        }
     }
 
     /// Records attributes as given to the kernel. True if its pages must be dropped.

@@ -265,3 +265,27 @@ fn concurrent_listings_do_not_end_a_read_early() -> Result<()> {
     })?;
     mounts.stop()
 }
+
+/// S11.
+#[test]
+fn concurrent_opens_all_see_a_closed_file() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("f");
+    for round in 0..100 {
+        let contents = vec![round; 100_000];
+        fs::write(&here, &contents)?;
+        std::thread::scope(|threads| {
+            for _ in 0..4 {
+                threads.spawn(|| {
+                    assert!(
+                        read_without_fstat(&there).unwrap() == contents,
+                        "round {round}"
+                    )
+                });
+            }
+        });
+    }
+    mounts.stop()
+}

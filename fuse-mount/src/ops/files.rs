@@ -110,8 +110,7 @@ impl State {
         if !truncate {
             self.publish_growth(file, &attr).await;
         }
-        let _update = InodeUpdate::begin(&self.inodes, file.ino).await;
-        let flags = self.open_flags(file, &attr, truncate, turn);
+        let flags = self.open_flags(file, &attr, truncate, turn).await;
         if only_reads && turn.is_none() {
             self.inodes.will_read(file.ino);
             file.reader.use_prefetched(attr.contents);
@@ -154,7 +153,7 @@ impl State {
             .map_err(fail)
     }
 
-    fn open_flags(
+    async fn open_flags(
         &self,
         file: &OpenFile,
         attr: &Attr,
@@ -165,8 +164,11 @@ impl State {
         let advice = self.inodes.opened(file.ino, Version::of(attr), fresh, turn);
         if !advice.keep_cache {
             self.client.forget_places(file.ino);
+        } else if !fresh {
+            self.finish_invalidation(file.ino).await;
         }
         if advice.forget_attributes {
+            let _update = InodeUpdate::begin(&self.inodes, file.ino).await;
             self.notify.forget_attributes(file.ino);
         }
         let mut flags = FopenFlags::empty();
@@ -274,7 +276,7 @@ impl State {
         if file.opened.truncate && attr.size > 0 {
             attr = self.set_size(caller, file.ino, 0).await?;
         }
-        let flags = self.open_flags(file, &attr, attr.size == 0, None);
+        let flags = self.open_flags(file, &attr, attr.size == 0, None).await;
         Ok((attr, flags))
     }
 

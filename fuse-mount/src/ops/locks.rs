@@ -136,8 +136,7 @@ impl State {
     pub(super) async fn drop_old(&self, mut attr: Attr) {
         let turn = self.apply_uncommitted(&mut attr);
         if self.inodes.locked(&attr, turn) {
-            self.client.forget_places(attr.ino);
-            self.notify.drop_pages_first(attr.ino).await;
+            self.finish_invalidation(attr.ino).await;
         }
     }
 
