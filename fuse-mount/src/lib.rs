@@ -25,6 +25,7 @@ mod handles;
 mod inode_update;
 mod inodes;
 mod kernel_size;
+mod lock_grants;
 mod mount;
 mod mountinfo;
 mod notify;

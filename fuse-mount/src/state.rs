@@ -11,6 +11,7 @@ use crate::dentries::Dentries;
 use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
+use crate::lock_grants::LockGrants;
 use crate::notify::Notify;
 use crate::pending_writes::PendingWrites;
 use crate::prefetch::{Fetched, Prefetched, Touched};
@@ -54,6 +55,7 @@ pub(crate) struct State {
     scans: std::sync::Mutex<Scans>,
     /// When the NameNode last refused the conditions of a command although they held.
     conditions_refused: std::sync::Mutex<Option<Instant>>,
+    pub lock_grants: LockGrants,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     pub retries: Retries,
@@ -89,6 +91,7 @@ impl State {
             prefetched: std::sync::Mutex::default(),
             scans: std::sync::Mutex::default(),
             conditions_refused: std::sync::Mutex::default(),
+            lock_grants: LockGrants::default(),
             unreleased: Unreleased::default(),
             requests: Arc::default(),
             retries: Retries::default(),

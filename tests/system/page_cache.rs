@@ -9,6 +9,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -287,5 +288,60 @@ fn concurrent_opens_all_see_a_closed_file() -> Result<()> {
             }
         });
     }
+    mounts.stop()
+}
+
+/// S25. The NameNode grants the lock to one of them, and the mount to the others.
+#[test]
+fn concurrent_shared_locks_all_see_the_last_write() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let [here, there] = mounts.files("f");
+    let writer = File::create(&here)?;
+    let readers = [(); 4].map(|()| File::open(&there).unwrap());
+    for round in 0..100 {
+        writer.lock()?;
+        fs::write(&here, vec![round; 100_000])?;
+        writer.unlock()?;
+        std::thread::scope(|threads| {
+            for reader in &readers {
+                threads.spawn(move || {
+                    let mut read = vec![0; 100_000];
+                    reader.lock_shared().unwrap();
+                    reader.read_exact_at(&mut read, 0).unwrap();
+                    reader.unlock().unwrap();
+                    assert!(read.iter().all(|byte| *byte == round), "round {round}");
+                });
+            }
+        });
+    }
+    drop((writer, readers));
+    mounts.stop()
+}
+
+/// S25.
+#[test]
+fn a_locally_granted_lock_revalidates_the_open_files_of_its_process() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    let ([here, there], [_, lock]) = (mounts.files("data"), mounts.files("lock"));
+    fs::write(&here, "old")?;
+    let (data, mut read) = (File::open(there)?, [0; 3]);
+    data.read_exact_at(&mut read, 0)?;
+    fs::write(&here, "new")?;
+    // Another process, without the data file, obtains the grant.
+    ensure!(
+        Command::new("flock")
+            .arg(&lock)
+            .arg("true")
+            .status()?
+            .success()
+    );
+    File::open(lock)?.lock()?;
+    data.read_exact_at(&mut read, 0)?;
+    assert_eq!(&read, b"new");
+    drop(data);
     mounts.stop()
 }

@@ -117,6 +117,12 @@ impl Client {
         self.conflicting_lock(ino, owner, lock).await
     }
 
+    /// A unique number of the NameNode's last grant of a lock on a file. Locks that are granted locally depend on it.
+    #[doc(hidden)]
+    pub fn last_lock_grant(&self, ino: Ino) -> u64 {
+        self.router.known(ino).files.locks.last_grant(ino)
+    }
+
     /// Whether an owner may hold locks on a file.
     pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {
         self.router.known(ino).files.locks.has_locks(ino, owner)

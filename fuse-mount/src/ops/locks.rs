@@ -6,6 +6,7 @@
 //! may reuse before RELEASE arrives.
 
 use crate::handles::OpenFile;
+use crate::lock_grants::Scope;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
@@ -102,10 +103,8 @@ impl State {
             }
         };
         match locking.map_err(|error| failed_lock(&error))? {
-            LockOutcome::Taken(None) => Ok(()),
-            LockOutcome::Taken(Some(attr)) => {
-                self.publish_growth(file, &attr).await;
-                self.revalidate_after_lock(by.pid, attr).await;
+            LockOutcome::Taken(attr) => {
+                self.revalidate_after_lock(file, by.pid, attr).await;
                 Ok(())
             }
             LockOutcome::Barred => Err(Errno::EAGAIN),
@@ -115,11 +114,33 @@ impl State {
 
     /// Makes the previous lock holder's changes visible, including those to related files such as a database's journal.
     /// Invalidates all directory entries and revalidates every file that the process has open.
-    async fn revalidate_after_lock(&self, pid: u32, locked: Attr) {
-        self.changed();
-        self.notify.forget_names();
-        let ino = locked.ino;
-        self.drop_old(locked).await;
+    /// `granted` is present if the NameNode has granted this request.
+    async fn revalidate_after_lock(&self, file: &OpenFile, pid: u32, granted: Option<Attr>) {
+        let (ino, grants) = (file.ino, &self.lock_grants);
+        let grant = self.client.last_lock_grant(ino);
+        if granted.is_some() || !grants.is_revalidated(grant, Scope::Mount) {
+            let attr = match granted {
+                Some(attr) => Ok(attr),
+                None => self.client.getattr(&Caller::CHECKED, ino).await,
+            };
+            self.changed();
+            self.notify.forget_names();
+            if let Ok(attr) = attr {
+                self.publish_growth(file, &attr).await;
+                self.drop_old(attr).await;
+                grants.revalidated(grant, Scope::Mount);
+            } else {
+                self.client.forget_places(ino);
+                self.notify.drop_pages_first(ino).await;
+            }
+        }
+        if !grants.is_revalidated(grant, Scope::Process(pid)) {
+            self.revalidate_other_files(pid, ino).await;
+            grants.revalidated(grant, Scope::Process(pid));
+        }
+    }
+
+    async fn revalidate_other_files(&self, pid: u32, ino: Ino) {
         let others = procfs::open_files(pid)
             .unwrap_or_else(|| self.inodes.open())
             .into_iter();

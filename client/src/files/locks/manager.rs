@@ -15,6 +15,7 @@ use crate::sync::Mutex;
 use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op};
 use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct SharedLockState {
     /// The open files and background closes of each partition.
     partitions: Mutex<Vec<(Arc<FileTable>, Arc<BackgroundCloses>)>>,
     pub is_mapped: OnceLock<IsMapped>,
+    /// The number of lock requests that the NameNodes have granted.
+    grants: AtomicU64,
 }
 
 pub struct Locks {
@@ -169,6 +172,7 @@ impl Locks {
                     return Ok(LockOutcome::Barred);
                 }
                 published = Some(attr);
+                *file.grant.lock() = self.shared.grants.fetch_add(1, Ordering::Relaxed) + 1;
             }
         }
         state.table = table;
@@ -353,6 +357,10 @@ impl Locks {
         let other = others.into_iter().find(|other| exclude(other, &lock));
         let by = LockOwner { owner: 0, pid: 0 };
         Ok(other.map(|lock| HeldLock { by, lock }))
+    }
+
+    pub fn last_grant(&self, ino: Ino) -> u64 {
+        self.known(ino).map_or(0, |file| *file.grant.lock())
     }
 
     pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {

@@ -16,6 +16,8 @@ pub struct LockedFile {
     /// Notified when this or another client releases locks.
     pub freed: Notify,
     pub fairness: Mutex<Fairness>,
+    /// The number of the NameNode's last grant.
+    pub grant: Mutex<u64>,
 }
 
 /// A summary that can be read while a lock change is in progress.
