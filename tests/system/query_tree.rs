@@ -228,9 +228,10 @@ fn subscriptions_and_proofs_span_partitions() -> Result<()> {
     ] {
         env.sh(&up.mount, script)?;
         for (query, watch) in queries.iter().zip(&watches) {
-            let fresh = up.boomfs(&["query", "--format", "csv", query])?;
-            let fresh = BTreeSet::from_iter(fresh.lines().skip(1).map(str::to_owned));
             eventually(MINUTE, query, || {
+                // The inodes of removed files are deleted later.
+                let fresh = up.boomfs(&["query", "--format", "csv", query])?;
+                let fresh = BTreeSet::from_iter(fresh.lines().skip(1).map(str::to_owned));
                 let rows = watched(watch)?;
                 ensure!(rows == fresh, "{rows:?}, not {fresh:?}");
                 Ok(())
