@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +34,7 @@ fn while_repeating(
         is_done.store(true, Ordering::Relaxed);
         running
             .into_iter()
-            .try_for_each(|thread| thread.join().unwrap())
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
             .and(result)
     })
 }
