@@ -6,6 +6,7 @@
 pub mod budget;
 mod bundles;
 pub mod chunks;
+mod commits;
 pub mod connection;
 pub mod fetch;
 mod health;

@@ -13,6 +13,7 @@ mod everything;
 mod existing_directories;
 mod failover;
 mod faults;
+mod file_size;
 mod frozen;
 mod full_disks;
 mod fuzz;

@@ -1,13 +1,14 @@
 //! The state of the block layer.
 
 use crate::blocks::bundles::Bundles;
+use crate::blocks::commits::RecentCommits;
 use crate::blocks::layout::Layout;
 use crate::blocks::pool::Pool;
 use crate::blocks::tails::Tails;
 use crate::blocks::unsynced::ClosedFiles;
 use crate::limits;
 use crate::metadata::layer::Metadata;
-use crate::retry::Deadline;
+use crate::retry::{Deadline, nanos};
 use crate::sync::Mutex;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{Answer, Caller, ClusterId, Ino, ReadOp};
@@ -23,6 +24,7 @@ pub struct Blocks {
     pub bundles: Arc<Bundles>,
     layouts: Mutex<HashMap<Ino, Weak<Layout>>>,
     pub closed: Mutex<ClosedFiles>,
+    pub commits: Mutex<RecentCommits>,
     pub tails: Mutex<Tails>,
     /// The partitions share the DataNodes, so a writer may have to wait for the deleted files of another.
     pub reclaim_elsewhere: Reclaim,
@@ -43,6 +45,7 @@ impl Blocks {
             bundles: Arc::default(),
             layouts: Mutex::default(),
             closed: Mutex::default(),
+            commits: Mutex::default(),
             tails: Mutex::default(),
             reclaim_elsewhere,
         }
@@ -92,9 +95,15 @@ impl Blocks {
         }
     }
 
-    /// Drops idle connections and unused layouts.
+    /// Drops idle connections, old commits and unused layouts.
     pub fn prune(&self) {
         self.pool.expire_idle();
+        let oldest_ns = self
+            .meta
+            .io
+            .mono_ns()
+            .saturating_sub(nanos(self.meta.timeout));
+        self.commits.lock().expire(oldest_ns);
         let mut layouts = self.layouts.lock();
         layouts.retain(|_, layout| layout.strong_count() > 0);
     }

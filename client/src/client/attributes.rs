@@ -43,24 +43,10 @@ impl Client {
     }
 
     async fn find(&self, caller: &Caller, op: ReadOp) -> Result<Attr, Error> {
-        let ask = async || {
-            let recalled = self.recalled();
-            let attr = expect_attr("look up", self.read(caller, op.clone()).await?)?;
-            Ok::<_, Error>((self.recalled() == recalled, attr))
-        };
-        let (fresh, mut attr) = ask().await?;
-        if !fresh {
-            // A recall finished a writer meanwhile, and the reply may predate its final commit.
-            (_, attr) = ask().await?;
-        }
-        Ok(self.patched(attr))
-    }
-
-    fn recalled(&self) -> u64 {
-        self.router
-            .all()
-            .map(|layers| layers.files.recalled())
-            .sum()
+        let started_ns = self.own.meta.io.mono_ns();
+        let mut attr = expect_attr("look up", self.read(caller, op).await?)?;
+        self.patch(&mut attr, started_ns);
+        Ok(attr)
     }
 
     /// Like [`Client::lookup`], by inode number.
@@ -89,8 +75,10 @@ impl Client {
             return self.set_without_writer(caller, at, &set).await;
         };
         let slot = self.router.of(ino).await?.files.table.slot(ino);
-        let attr = self.set_in_slot(caller, at, set, &slot).await?;
-        Ok(self.patched(attr))
+        let started_ns = self.own.meta.io.mono_ns();
+        let mut attr = self.set_in_slot(caller, at, set, &slot).await?;
+        self.patch(&mut attr, started_ns);
+        Ok(attr)
     }
 
     /// Sets attributes through the file's writer, if it has one.
@@ -159,8 +147,8 @@ impl Client {
             value,
             there,
         };
-        let attr = expect_attr("set extended attribute", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("set extended attribute", caller, op)
+            .await
     }
 
     /// All extended attributes and ACLs of an inode, by name.
@@ -188,8 +176,7 @@ impl Client {
         replication: u32,
     ) -> Result<Attr, Error> {
         let op = Op::SetReplication { ino, replication };
-        let attr = expect_attr("set replication", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("set replication", caller, op).await
     }
 
     /// Checks permissions, like access(2). `mode` is a sum of 4 (read), 2 (write) and 1 (execute or search).
@@ -200,15 +187,29 @@ impl Client {
         )
     }
 
-    /// Applies this client's uncommitted writes to attributes from the NameNode.
-    pub(crate) fn patched(&self, mut attr: Attr) -> Attr {
-        self.patch(&mut attr);
-        attr
+    /// Runs a command that returns the attributes of an inode which this client may be writing.
+    pub(super) async fn command_for_attr(
+        &self,
+        what: &'static str,
+        caller: &Caller,
+        op: Op,
+    ) -> Result<Attr, Error> {
+        let started_ns = self.own.meta.io.mono_ns();
+        let mut attr = expect_attr(what, self.command(caller, op).await?)?;
+        self.patch(&mut attr, started_ns);
+        Ok(attr)
     }
 
-    pub(crate) fn patch(&self, attr: &mut Attr) {
-        self.note_contents(attr.ino, attr.contents);
-        self.lay_over(attr);
+    /// Applies this client's writes to attributes that were requested at `started_ns`.
+    pub(super) fn patch(&self, attr: &mut Attr, started_ns: u64) {
+        let layers = self.router.known(attr.ino);
+        // In this order, because a writer records its last commit before it leaves the table.
+        let writer = layers.files.table.lease_holder(attr.ino);
+        layers.blocks.commits.lock().apply(attr, started_ns);
+        layers.blocks.observed(attr.ino, attr.contents);
+        if let Some(writer) = writer {
+            writer.state().lay_over(attr);
+        }
     }
 
     /// Applies this client's uncommitted size and mtime to `attr`. Returns the same as [`Client::turn`].

@@ -70,8 +70,7 @@ impl Client {
             ino: Ino(0),
             block: false,
         };
-        let attr = expect_attr("create", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("create", caller, op).await
     }
 
     /// Creates an unnamed file (`O_TMPFILE`) and acquires its write lease for [`Client::open_write`]. The file is
@@ -98,15 +97,13 @@ impl Client {
             ino,
             at: at.clone(),
         };
-        let attr = expect_attr("link", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("link", caller, op).await
     }
 
     /// Removes a non-directory entry. Returns the inode's new attributes; `nlink` is 0 if that was its last link.
     pub async fn unlink(&self, caller: &Caller, at: &At) -> Result<Attr, Error> {
         let op = Op::Unlink { at: at.clone() };
-        let attr = expect_attr("unlink", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("unlink", caller, op).await
     }
 
     /// Removes an empty directory.
@@ -149,6 +146,7 @@ impl Client {
     }
 
     async fn entries(&self, caller: &Caller, op: ReadOp) -> Result<(Ino, Vec<Entry>, bool), Error> {
+        let started_ns = self.own.meta.io.mono_ns();
         match self.read(caller, op).await? {
             Answer::Entries {
                 parent,
@@ -156,7 +154,7 @@ impl Client {
                 end,
             } => {
                 for entry in &mut entries {
-                    self.patch(&mut entry.attr);
+                    self.patch(&mut entry.attr, started_ns);
                 }
                 Ok((parent, entries, end))
             }

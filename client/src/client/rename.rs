@@ -1,7 +1,7 @@
 //! Renames, and the flushes that must precede a new name.
 
 use crate::client::layer::Client;
-use crate::error::{Error, expect_attr};
+use crate::error::Error;
 use crate::files::tasks::flush_before;
 use crate::partitions::layer::Layers;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
@@ -26,8 +26,7 @@ impl Client {
             no_replace,
             exchange,
         };
-        let attr = expect_attr("rename", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("rename", caller, op).await
     }
 
     /// Like [`Client::rename`], and atomically creates a whiteout (a character device 0:0) under the old name.
@@ -49,8 +48,7 @@ impl Client {
             to: to.clone(),
             no_replace,
         };
-        let attr = expect_attr("rename", self.command(caller, op).await?)?;
-        Ok(self.patched(attr))
+        self.command_for_attr("rename", caller, op).await
     }
 
     /// Syncs a file that replaces another one, and prepares the moved entries for their new names.

@@ -14,7 +14,6 @@ use crate::retry::nanos;
 use crate::session::layer::Session;
 use boomfs_io::Io;
 use boomfs_wire::Ino;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 /// Every open file refers to this, so recalls and write-back continue until the last handle is dropped.
@@ -26,8 +25,6 @@ pub struct Files {
     pub closings: Arc<BackgroundCloses>,
     pub locks: Arc<Locks>,
     pub(super) prefetches: Prefetches,
-    /// The number of writers that were finished by a recall.
-    recalled: AtomicU64,
 }
 
 impl Files {
@@ -48,7 +45,6 @@ impl Files {
             )),
             table,
             prefetches: Prefetches::new(Arc::clone(blocks)),
-            recalled: AtomicU64::new(0),
         });
         let (session, io) = (Arc::clone(&meta.session), meta.io.clone());
         boomfs_io::spawn(maintain(Arc::downgrade(&files), io.clone()));
@@ -68,10 +64,6 @@ impl Files {
         }
     }
 
-    pub fn recalled(&self) -> u64 {
-        self.recalled.load(Ordering::Acquire)
-    }
-
     /// Handles the recall of a delegation or write lease. A lease that is still being acquired is left alone, because
     /// the other client retries.
     async fn release(&self, ino: Ino) {
@@ -86,7 +78,6 @@ impl Files {
             if let Some(writer) = same {
                 // An error stays with the file's opens.
                 let _ = slot.end(&writer).await;
-                self.recalled.fetch_add(1, Ordering::Release);
             }
         } else if let Ok(_guard) = slot.lease_lock.try_lock() {
             self.meta.release_spare_lease(ino).await;

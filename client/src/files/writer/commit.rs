@@ -87,6 +87,7 @@ impl Writer {
         let answer = self.answer(pending).await;
         let attr = answer.and_then(|answer| expect_attr("commit", answer));
         let attr = attr.inspect_err(|error| self.fail(error))?;
+        self.blocks.commits.lock().record(&attr, self.io.mono_ns());
         self.state().committed(&commit, attr.contents);
         Ok(())
     }
