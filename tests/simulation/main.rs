@@ -3,6 +3,7 @@
 //! A run depends only on its seed, so every failure can be reproduced.
 
 mod backpressure;
+mod call_pairs;
 mod client_crashes;
 mod clocks;
 mod cluster;

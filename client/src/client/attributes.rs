@@ -9,6 +9,7 @@ use crate::files::table::Slot;
 use crate::files::tasks::run_detached;
 use crate::metadata::setattr::SetAttr;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Name, Op, ReadOp, Xattr};
+use std::pin::pin;
 use std::sync::Arc;
 
 impl Client {
@@ -76,7 +77,8 @@ impl Client {
         };
         let slot = self.router.of(ino).await?.files.table.slot(ino);
         let started_ns = self.own.meta.io.mono_ns();
-        let mut attr = self.set_in_slot(caller, at, set, &slot).await?;
+        let change = pin!(self.set_in_slot(caller, at, set, &slot));
+        let mut attr = slot.in_foreground(change).await?;
         self.patch(&mut attr, started_ns);
         Ok(attr)
     }

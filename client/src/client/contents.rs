@@ -109,8 +109,6 @@ impl Client {
     /// no longer open, or until its writers are closed and it is opened for writing again.
     pub async fn sync_file(&self, caller: &Caller, ino: Ino) -> Result<(), Error> {
         let layers = self.router.known(ino);
-        // A background close of the file may be waiting for a batch.
-        let _urgent = layers.meta.urgently();
         let slot = layers.files.table.slot(ino);
         // Data that was acknowledged before the session expired can be synced without the lease.
         slot.forget_lost();

@@ -12,6 +12,7 @@ use crate::limits;
 use crate::sync::Mutex;
 use boomfs_io::Boxed;
 use boomfs_wire::{Caller, Ino, errno};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OwnedRwLockWriteGuard;
@@ -145,34 +146,41 @@ impl FileWriter {
     /// The current writer and its gate. Acquires the lease if necessary.
     pub(super) fn acquire(&self) -> boomfs_io::Boxed<'_, Result<(Arc<Writer>, Gate), Error>> {
         Box::pin(async move {
-            let open = &self.open;
-            let files = &open.files;
-            let mut deadline = files.meta.deadline();
-            loop {
-                if let Some(turn) = deadline.suspended(&files.meta.io, self.turn()).await? {
-                    return Ok(turn);
-                }
-                let _guard = open.slot.lock_lease(&files.meta.io, deadline).await?;
-                if open.slot.current().is_some() {
-                    continue;
-                }
-                let stream = open.opens.0.lock().stream;
-                let (attr, epoch) = files.meta.take_lease(open.ino, stream, deadline).await?;
-                let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
-                let writer = Arc::new(writer);
-                let gate = Arc::clone(&writer.gate).read_owned().await;
-                open.slot.enter(&writer);
-                files.blocks.changed(open.ino);
-                if open.opens.is_open() {
-                    return Ok((writer, gate));
-                }
-                // The file was closed meanwhile, so no close will release this lease.
-                drop(gate);
-                open.slot.end(&writer).await?;
-                let what = Subject::ino("write", open.ino);
-                return Err(Error::invalid(errno::EBADF, what, "the file is closed"));
-            }
+            self.open
+                .slot
+                .in_foreground(pin!(self.current_or_new()))
+                .await
         })
+    }
+
+    async fn current_or_new(&self) -> Result<(Arc<Writer>, Gate), Error> {
+        let open = &self.open;
+        let files = &open.files;
+        let mut deadline = files.meta.deadline();
+        loop {
+            if let Some(turn) = deadline.suspended(&files.meta.io, self.turn()).await? {
+                return Ok(turn);
+            }
+            let _guard = open.slot.lock_lease(&files.meta.io, deadline).await?;
+            if open.slot.current().is_some() {
+                continue;
+            }
+            let stream = open.opens.0.lock().stream;
+            let (attr, epoch) = files.meta.take_lease(open.ino, stream, deadline).await?;
+            let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
+            let writer = Arc::new(writer);
+            let gate = Arc::clone(&writer.gate).read_owned().await;
+            open.slot.enter(&writer);
+            files.blocks.changed(open.ino);
+            if open.opens.is_open() {
+                return Ok((writer, gate));
+            }
+            // The file was closed meanwhile, so no close will release this lease.
+            drop(gate);
+            open.slot.end(&writer).await?;
+            let what = Subject::ino("write", open.ino);
+            return Err(Error::invalid(errno::EBADF, what, "the file is closed"));
+        }
     }
 
     /// Like [`FileWriter::acquire`], but excludes all other operations on the writer.

@@ -14,6 +14,8 @@ use crate::sync::Mutex;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::Ino;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedRwLockReadGuard;
@@ -64,6 +66,26 @@ impl Slot {
     /// The current writer.
     pub fn current(&self) -> Option<Arc<Writer>> {
         self.current.lock().clone()
+    }
+
+    /// Runs a call that may have to wait for the file's background close. If it does wait, commands are sent without
+    /// the batching delay until it ends.
+    pub async fn in_foreground<F: Future + Unpin>(&self, mut call: F) -> F::Output {
+        let Some(writer) = self
+            .current()
+            .filter(|writer| writer.is_closing_in_background())
+        else {
+            return call.await;
+        };
+        let mut urgent = None;
+        poll_fn(|cx| {
+            let poll = Pin::new(&mut call).poll(cx);
+            if poll.is_pending() && urgent.is_none() {
+                urgent = Some(writer.meta.urgently());
+            }
+            poll
+        })
+        .await
     }
 
     pub fn enter(&self, writer: &Arc<Writer>) {

@@ -8,12 +8,13 @@ use crate::files::read::FileReader;
 use crate::files::tasks::run_detached;
 use crate::files::writer::copy::CopySource;
 use crate::files::writer::flush::Flush;
-use crate::files::writer::shared::WriteOutcome;
+use crate::files::writer::shared::{WriteOutcome, Writer};
 use crate::metadata::setattr::SetAttr;
 use boomfs_io::Boxed;
 use boomfs_wire::Ino;
 use bytes::Bytes;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 
 impl FileWriter {
@@ -44,7 +45,7 @@ impl FileWriter {
     pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<WriteOutcome, Error> {
         let (writer, _gate) = self.acquire().await?;
         check_written("write", writer.ino, writer.block_size, offset, data.len())?;
-        writer.put(offset, &data, || self.reclaim()).await?;
+        self.put(&writer, offset, &data).await?;
         Ok(writer.wrote(offset))
     }
 
@@ -76,7 +77,7 @@ impl FileWriter {
             // Reserves the range, since the write may have to wait for buffer space.
             std::mem::replace(&mut state.size, end)
         };
-        let put = writer.put(offset, &data, || self.reclaim()).await;
+        let put = self.put(&writer, offset, &data).await;
         put.inspect_err(|_| {
             writer
                 .state()
@@ -134,8 +135,8 @@ impl FileWriter {
             if !is_aligned || from.ino == this.ino() {
                 return Ok(0);
             }
-            if let Some((_, source)) = this.open.files.table.writer(from.ino) {
-                source.flush().await?;
+            if let Some((slot, source)) = this.open.files.table.writer(from.ino) {
+                slot.in_foreground(source.flush()).await?;
             }
             let (writer, _gate) = this.exclusive().await?;
             writer.copy_blocks(from, to).await
@@ -185,6 +186,11 @@ impl FileWriter {
         reader.read_at(offset, len).await
     }
 
+    async fn put(&self, writer: &Arc<Writer>, offset: u64, data: &Bytes) -> Result<(), Error> {
+        let put = pin!(writer.put(offset, data, || self.reclaim()));
+        self.open.slot.in_foreground(put).await
+    }
+
     fn reclaim(&self) {
         self.open.files.writeback.reclaim_memory();
     }
@@ -194,6 +200,11 @@ impl FileWriter {
         verb: &'static str,
         work: impl FnOnce(FileWriter) -> F,
     ) -> Boxed<'static, Result<T, Error>> {
-        run_detached(verb, self.ino(), work(self.clone()))
+        let (slot, work) = (Arc::clone(&self.open.slot), Box::pin(work(self.clone())));
+        run_detached(
+            verb,
+            self.ino(),
+            async move { slot.in_foreground(work).await },
+        )
     }
 }

@@ -18,6 +18,7 @@ use boomfs_wire::{
 };
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 
 /// The metadata layer of one client. Dropping it stops the session.
 pub struct Metadata {
@@ -448,27 +449,7 @@ impl Metadata {
                         .ok()?
                 }
             };
-            let mono_ns = self.io.mono_ns();
-            let (local, wakes, is_used) = {
-                let mut state = self.state();
-                if epoch.is_some_and(|epoch| epoch != state.epoch) {
-                    return None;
-                }
-                if let Err(failure) = state.hooks.check_losses(op, losses) {
-                    return Some(Err(failure.into()));
-                }
-                let was_empty = state.delay_ns(mono_ns) == 0;
-                let (local, is_used) = state.apply_locally(caller, op, mono_ns);
-                (local, was_empty || state.delay_ns(mono_ns) == 0, is_used)
-            };
-            if is_used {
-                // Returned through `State::take_freed`.
-                permit.forget();
-                if wakes {
-                    self.session.work.notify_one();
-                }
-            }
-            match local {
+            match self.apply_with_permit(caller, op, epoch, losses, permit) {
                 Local::Answered(answer) => return Some(answer.map_err(Error::from)),
                 Local::NeedsInodes => {
                     if let Err(error) = self.reserve_inodes(deadline).await {
@@ -478,6 +459,51 @@ impl Metadata {
                 Local::Done { .. } | Local::Remote => return None,
             }
         }
+    }
+
+    /// Completes a command under a delegation, if it succeeds there without any wait.
+    pub fn try_locally(&self, caller: &Caller, op: &Op, epoch: u64) -> Option<Answer> {
+        let losses = {
+            let cache = &self.state().hooks;
+            cache
+                .delegations
+                .concerns(op)
+                .then_some(cache.closes.losses)?
+        };
+        let permit = self.session.window.try_acquire().ok()?;
+        match self.apply_with_permit(caller, op, Some(epoch), losses, permit) {
+            Local::Answered(answer) => answer.ok(),
+            _ => None,
+        }
+    }
+
+    fn apply_with_permit(
+        &self,
+        caller: &Caller,
+        op: &Op,
+        epoch: Option<u64>,
+        losses: u64,
+        permit: SemaphorePermit<'_>,
+    ) -> Local {
+        let (mono_ns, mut state) = (self.io.mono_ns(), self.state());
+        if epoch.is_some_and(|epoch| epoch != state.epoch) {
+            return Local::Remote;
+        }
+        if let Err(failure) = state.hooks.check_losses(op, losses) {
+            return Local::Answered(Err(failure));
+        }
+        let was_empty = state.delay_ns(mono_ns) == 0;
+        let (local, is_used) = state.apply_locally(caller, op, mono_ns);
+        let wakes = was_empty || state.delay_ns(mono_ns) == 0;
+        drop(state);
+        if is_used {
+            // Returned through `State::take_freed`.
+            permit.forget();
+            if wakes {
+                self.session.work.notify_one();
+            }
+        }
+        local
     }
 
     /// Reserves inode numbers, unless another task just did.

@@ -39,6 +39,7 @@ impl Writer {
         &self,
         release: bool,
     ) -> Result<Option<(CommitArgs, Pending)>, Error> {
+        let _committing = self.committing.lock().await;
         let (commit, sent_close) = {
             let state = self.state();
             (state.to_commit(), state.sent_close)

@@ -167,7 +167,7 @@ impl Writer {
         whole: Option<&(Bytes, bool)>,
         attempt: &mut Attempt,
     ) -> Result<Opened, Error> {
-        let send_now = whole.is_none_or(|(_, sync)| *sync);
+        let send_now = !self.is_closing_in_background() || whole.is_none_or(|(_, sync)| *sync);
         let mut at = match self.new_block(block_start, send_now, attempt).await {
             Ok(at) => at,
             // A quota charges uncommitted blocks in full, however sparse they are.

@@ -16,11 +16,34 @@ use std::sync::atomic::Ordering;
 impl Writer {
     /// Changes attributes after all earlier writes. Returns `None` without effect if the writer has finished.
     pub async fn set_attr(&self, caller: &Caller, set: &SetAttr) -> Result<Option<Attr>, Error> {
+        if set.size.is_none()
+            && self.is_closing_in_background()
+            && let Some(answer) = self.set_during_close(caller, set).await
+        {
+            return expect_attr("set attributes", answer).map(Some);
+        }
         let _gate = self.gate.write().await;
         if self.has_ended() {
             return Ok(None);
         }
         self.change(caller, set).await.map(Some)
+    }
+
+    /// Changes attributes under a delegation, without waiting for the background close that holds the gate. Its commit
+    /// is either queued already, or will leave an explicit mtime alone.
+    async fn set_during_close(&self, caller: &Caller, set: &SetAttr) -> Option<Answer> {
+        let _committing = self.committing.lock().await;
+        let mut state = self.state();
+        if state.failed.is_some() {
+            return None;
+        }
+        let answer = self
+            .meta
+            .try_locally(caller, &set.op(at_inode(self.ino)), self.epoch)?;
+        if set.mtime.is_some() {
+            state.mtime_ns = None;
+        }
+        Some(answer)
     }
 
     /// Changes attributes. The caller must hold the gate exclusively.

@@ -77,6 +77,8 @@ pub struct Writer {
     pub releases_lazily: AtomicBool,
     state: Mutex<WriterState>,
     pub(super) sender: tokio::sync::Mutex<Sender>,
+    /// Held from choosing the mtime of a commit until the commit is queued.
+    pub(super) committing: tokio::sync::Mutex<()>,
     /// Held shared by writes, and exclusively to change the length or finish the writer.
     pub gate: Arc<tokio::sync::RwLock<()>>,
     /// Notified when the buffer may accept more data.
@@ -129,6 +131,7 @@ impl Writer {
             releases_lazily: AtomicBool::new(false),
             state: Mutex::new(WriterState::new(attr, unsynced)),
             sender: tokio::sync::Mutex::default(),
+            committing: tokio::sync::Mutex::default(),
             gate: Arc::default(),
             buffer_space: Notify::new(),
             sendable: Notify::new(),
