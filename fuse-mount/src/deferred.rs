@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How long a handle waits for RELEASE, at least. It waits up to twice as long.
@@ -19,11 +20,14 @@ const RELEASE_SOON: Duration = Duration::from_millis(10);
 type Queue = Option<VecDeque<(Instant, u64)>>;
 
 #[derive(Default)]
-pub(crate) struct DeferredFlushes(Mutex<Queue>);
+pub(crate) struct DeferredFlushes {
+    queue: Mutex<Queue>,
+    expedited: Notify,
+}
 
 impl DeferredFlushes {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns true if the caller must start a task that calls [`DeferredFlushes::next`] until it returns `None`.
@@ -35,9 +39,18 @@ impl DeferredFlushes {
         needs_task
     }
 
+    /// Makes all handles due, for a call that waits for their flushes.
+    pub(crate) fn expedite(&self) {
+        if let Some(waiting) = self.queue().as_mut().filter(|waiting| !waiting.is_empty()) {
+            let now = Instant::now();
+            waiting.iter_mut().for_each(|(due, _)| *due = now);
+            self.expedited.notify_one();
+        }
+    }
+
     /// Waits for the next handles that are due.
     pub(crate) async fn next(&self) -> Option<Vec<u64>> {
-        tokio::time::sleep(RELEASE_SOON).await;
+        let _ = tokio::time::timeout(RELEASE_SOON, self.expedited.notified()).await;
         let mut queue = self.queue();
         queue.take_if(|waiting| waiting.is_empty());
         let (waiting, now) = (queue.as_mut()?, Instant::now());
@@ -49,6 +62,8 @@ impl DeferredFlushes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
 
     #[tokio::test]
     async fn one_task_gets_every_handle_once_after_its_delay() {
@@ -60,5 +75,14 @@ mod tests {
         assert_eq!(deferred.next().await, Some(vec![3]));
         assert_eq!(deferred.next().await, None);
         assert!(deferred.add(4), "the task has ended");
+    }
+
+    #[tokio::test]
+    async fn expedited_handles_need_no_timer() {
+        let deferred = DeferredFlushes::default();
+        deferred.add(1);
+        deferred.expedite();
+        let next = pin!(deferred.next()).poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(next, Poll::Ready(Some(vec![1])));
     }
 }

@@ -136,6 +136,7 @@ impl State {
 
     pub(crate) async fn statfs(&self) -> Result<Space, Errno> {
         // Given an absolute path, umount(8) calls statfs and then bypasses our helper.
+        self.deferred.expedite();
         self.client.wait_closed().await;
         let answer = self
             .client

@@ -476,6 +476,7 @@ impl State {
             }
             None => self.client.sync_file(&Caller::CHECKED, file.ino).await,
         };
+        self.deferred.expedite();
         let result = result.and(self.client.settle_closed().await);
         self.changed();
         result.map_err(|error| failed_inode("fsync", &error))

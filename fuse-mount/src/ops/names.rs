@@ -280,6 +280,7 @@ impl State {
 
     /// Waits until metadata changes are durable in the NameNode's log and closed files are flushed.
     pub(crate) async fn fsync_names(&self) -> Result<(), Errno> {
+        self.deferred.expedite();
         let settled = self.client.settle_closed().await;
         settled.map_err(|error| failed("fsync of a directory", &error))
     }
