@@ -553,7 +553,8 @@ async fn open_here(context: Arc<Context>, request: Arc<Request>) -> Res<Writer> 
         .open_block(block, generation, existing, block_size)
         .await?;
     if let Some(info) = writer.replica.info() {
-        context.reporter.changed(info);
+        // Other clients cannot read the block until the leader knows a replica of this generation.
+        context.reporter.changed_now(info);
     }
     Ok(writer)
 }
