@@ -102,7 +102,7 @@ fn is_remount_by_mount_fuse(args: &[OsString]) -> bool {
 
 impl HelperArgs {
     fn mount(&self, source: &OsStr) -> Vec<OsString> {
-        let mut out: Vec<OsString> = vec!["mount".into(), "--background".into()];
+        let mut out: Vec<OsString> = vec!["mount".into(), "--background".into(), "--quiet".into()];
         let named = format!("fsname={}", source.display()).replace(',', "\\,");
         let mut kept = vec![named.as_str()];
         let words = mountpoint::split(&self.options);
@@ -161,7 +161,7 @@ mod tests {
         let line = r#"mount.boomfs -snr -onofail,what a:1 /mnt -o context="a:c1,c2",X-y="1,sync""#;
         assert_eq!(
             translate(line).unwrap().unwrap(),
-            r#"boomfs mount --background --namenodes a:1 -o fsname=a:1,context="a:c1,c2",ro -- /mnt"#
+            r#"boomfs mount --background --quiet --namenodes a:1 -o fsname=a:1,context="a:c1,c2",ro -- /mnt"#
         );
         assert_eq!(
             translate("umount.fuse.boomfs /mnt -nlf -t fuse.boomfs")
@@ -177,7 +177,9 @@ mod tests {
             translate("boomfs backup /mnt -o ro,remount")
                 .unwrap()
                 .unwrap(),
-            format!("boomfs mount --background -o fsname=backup,{OMITTED},ro,remount -- /mnt")
+            format!(
+                "boomfs mount --background --quiet -o fsname=backup,{OMITTED},ro,remount -- /mnt"
+            )
         );
         for line in ["boomfs mount /mnt -o remount,ro", "boomfs mont /mnt -o ro"] {
             assert_eq!(translate(line).unwrap().unwrap(), line);
@@ -189,7 +191,7 @@ mod tests {
         let line = "/sbin/mount.boomfs a:1,b:2 /mnt -n -o rw,noauto,x-systemd.automount,log=/l,ro";
         assert_eq!(
             translate(line).unwrap().unwrap(),
-            "boomfs mount --background --log=/l --namenodes a:1,b:2 -o fsname=a:1\\,b:2,rw,ro -- /mnt"
+            "boomfs mount --background --quiet --log=/l --namenodes a:1,b:2 -o fsname=a:1\\,b:2,rw,ro -- /mnt"
         );
         assert_eq!(translate("mount.boomfs -f a:1 /mnt").unwrap(), None);
         assert_eq!(

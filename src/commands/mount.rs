@@ -51,6 +51,9 @@ pub struct Args {
     /// Marks the child process of --background.
     #[arg(long, hide = true)]
     detached: bool,
+    /// With --background, prints nothing on success unless -v is given, as a mount helper must.
+    #[arg(long, hide = true)]
+    quiet: bool,
     #[command(flatten)]
     endpoint: http::Endpoint,
 }
@@ -213,10 +216,16 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
     match lines.recv_timeout(args.cluster.timeout + PARENT_GRACE) {
         Ok(line) => {
             parse_child_report(&line)?;
+            let announce = |text: &str| {
+                if !args.quiet || verbose > 0 {
+                    output::ready(text);
+                }
+            };
+            announce(&line);
             if args.endpoint.is_on()
                 && let Ok(announcement) = lines.recv_timeout(PARENT_GRACE)
             {
-                output::ready(&announcement);
+                announce(&announcement);
             }
             Ok(())
         }
@@ -242,10 +251,7 @@ pub fn background(args: &Args, verbose: u8) -> anyhow::Result<()> {
 /// Interprets the first line of the background process.
 fn parse_child_report(line: &str) -> anyhow::Result<()> {
     match line.split_once(' ') {
-        Some(("ready:", _)) => {
-            output::ready(line);
-            Ok(())
-        }
+        Some(("ready:", _)) => Ok(()),
         Some(("unreachable", why)) => Err(Unreachable(why.to_owned()).into()),
         Some(("failed", why)) => bail!("{why}"),
         _ => bail!("unexpected output from the background mount process: {line}"),

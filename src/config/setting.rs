@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 /// Options that are secret, or that concern a single invocation.
-const NOT_CONFIGURABLE: [&str; 7] = [
+const NOT_CONFIGURABLE: [&str; 8] = [
     "token",
     "dir",
     "background",
@@ -16,6 +16,7 @@ const NOT_CONFIGURABLE: [&str; 7] = [
     "stats",
     "json",
     "detached",
+    "quiet",
 ];
 
 /// An option with a valid value.

@@ -61,7 +61,7 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
     // The helper is installed in a private mount namespace.
     let inside = "mount -n --bind sbin /sbin; trap \"umount -nl other\" EXIT
         if mount -nT fstab -o unknown $PWD/other; then exit 1; fi
-        mount -snT fstab -o unknown,timeout=60 $PWD/other >&2; findmnt -no OPTIONS $PWD/other
+        mount -snT fstab -o unknown,timeout=60 $PWD/other; findmnt -no OPTIONS $PWD/other
         mount -nT fstab -o remount,exec,ro $PWD/other; findmnt -no OPTIONS $PWD/other";
     let said = env
         .script(&format!("unshare -m sh -euc '{inside}'"))?

@@ -153,6 +153,7 @@ fn mount_helper_mounts_and_remounts() -> Result<()> {
         mount.arg(namenode.context("no address")?).arg(&place);
         mount.env("XDG_CONFIG_HOME", env.path("config"));
         let ended = mount.args(["-n", "-o", options]).output()?;
+        assert!(ended.stdout.is_empty(), "{ended:?}");
         Ok(ended.status.success())
     };
     assert!(!mounts("rw")?, "without a certificate");
