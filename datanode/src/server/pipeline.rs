@@ -553,8 +553,11 @@ async fn open_here(context: Arc<Context>, request: Arc<Request>) -> Res<Writer> 
         .open_block(block, generation, existing, block_size)
         .await?;
     if let Some(info) = writer.replica.info() {
-        // Other clients cannot read the block until the leader knows a replica of this generation.
-        context.reporter.changed_now(info);
+        match existing {
+            // Other clients cannot read a new block until the leader knows a replica.
+            None => drop(context.reporter.changed_now(info)),
+            Some(_) => context.reporter.changed(info),
+        }
     }
     Ok(writer)
 }
