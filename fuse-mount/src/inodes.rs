@@ -185,7 +185,7 @@ impl Inodes {
         })
     }
 
-    /// Counts a reply whose attributes the kernel ignores.
+    /// Counts a reference that the kernel takes without attributes.
     pub(crate) fn count_lookup(&self, ino: Ino) {
         self.with(|table| table.entry(ino).or_default().lookups += 1);
     }

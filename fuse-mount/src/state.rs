@@ -73,6 +73,8 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(client: Client, runtime: Handle, ttl: Duration, sync: bool) -> State {
         let inodes = Arc::<Inodes>::default();
+        // The kernel references the root without having looked it up.
+        inodes.count_lookup(Ino::ROOT);
         State {
             client,
             runtime,

@@ -80,6 +80,24 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
     up.stop()
 }
 
+/// The kernel asks for the ACL of the mount's root in every path walk of a user who does not own it.
+#[test]
+fn a_cached_path_costs_another_user_no_read_request() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "attr_timeout=3600"])?;
+    env.sh(&up.mount, "mkdir d")?;
+    let [_, before] = requests(&up.mount)?;
+    let as_user = "setpriv --reuid 4001 --regid 4001 --clear-groups";
+    env.sh(
+        &up.mount,
+        &format!("{as_user} stat -c %i{}", " d".repeat(100)),
+    )?;
+    let reads = requests(&up.mount)?[1] - before;
+    assert!(reads < 10, "{reads}");
+    up.stop()
+}
+
 /// Creates 3 trees of 14 directories with 3 files each, on the first mount and in `local`.
 const TREE: &str = "for r in mnt local; do mkdir -p $r/t; (cd $r/t
     for a in 1 2 3; do for b in $(seq 13); do mkdir -p $a/$b; touch $a/$b/f $a/$b/g $a/$b/h; done; done); done";
