@@ -10,7 +10,8 @@ pub struct Config {
     pub namenodes: Vec<String>,
     /// A descriptive session name, such as host, process and purpose.
     pub name: String,
-    /// How long one call may take before it fails with ETIMEDOUT.
+    /// How long one call may take before it fails with ETIMEDOUT. With [`Duration::MAX`], only the first connection
+    /// has a time limit.
     pub deadline: Duration,
     /// Lets an observer read from a follower, whose state may be stale.
     pub stale: bool,

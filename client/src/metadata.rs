@@ -21,6 +21,7 @@ mod policy;
 pub mod query;
 mod races;
 pub mod recall;
+pub mod revoked;
 pub mod setattr;
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod handshake;
 pub mod hooks;
 pub mod layer;
 mod liveness;
+mod reclaim;
 mod relay;
 mod renewals;
 mod sender;

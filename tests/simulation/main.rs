@@ -26,6 +26,7 @@ mod members;
 mod membership_changes;
 mod model_client;
 mod mutated_input;
+mod outages;
 mod overload;
 mod partial_failures;
 mod partitions;

@@ -92,13 +92,7 @@ fn directories_of_format_4_open_with_their_contents() -> Result<()> {
 #[test]
 fn directories_of_format_5_open_with_their_contents() -> Result<()> {
     require_fuse!();
-    for fixture in ["0.2.0/killed", "0.2.0/uneven"] {
-        let env = unpack(fixture)?;
-        upgrade(&env, fixture, &["--insecure"])
-            .context(fixture)?
-            .stop()?;
-    }
-    Ok(())
+    upgrade_from(5, &["0.2.0/killed", "0.2.0/uneven"])
 }
 
 #[test]

@@ -16,7 +16,7 @@ mod read;
 pub mod role;
 mod status;
 
-pub use answer::{Answer, DelegatedPage, Failure};
+pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
 pub use block::{CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};

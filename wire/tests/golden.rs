@@ -34,6 +34,8 @@ mod observers;
 mod partitions;
 #[path = "golden/queries.rs"]
 mod queries;
+#[path = "golden/reclaim.rs"]
+mod reclaim;
 #[path = "golden/replication.rs"]
 mod replication;
 #[path = "golden/replies.rs"]
@@ -702,6 +704,7 @@ fn bytes_of_every_message() {
     gateways_level2::messages(&mut book);
     snapshots::messages(&mut book);
     health::messages(&mut book);
+    reclaim::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -102,7 +102,7 @@ impl Blocks {
             .meta
             .io
             .mono_ns()
-            .saturating_sub(nanos(self.meta.timeout));
+            .saturating_sub(nanos(self.meta.timeout.min(limits::BACKGROUND_DEADLINE)));
         self.commits.lock().expire(oldest_ns);
         let mut layouts = self.layouts.lock();
         layouts.retain(|_, layout| layout.strong_count() > 0);

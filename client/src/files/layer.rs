@@ -5,6 +5,7 @@ use crate::files::closing::BackgroundCloses;
 use crate::files::locks::manager::{Locks, SharedLockState};
 use crate::files::prefetch::Prefetches;
 use crate::files::table::FileTable;
+use crate::files::tasks::{flush_many, force_close};
 use crate::files::writeback::Writeback;
 use crate::limits;
 use crate::metadata::cache::Cache;
@@ -124,6 +125,14 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
                         files.meta.set_returning_locks(ino, false);
                     });
                 }
+            }
+            Recall::AllLeases => {
+                let mut writers = files.table.writers();
+                writers.retain(|(slot, writer)| {
+                    slot.forget_lost();
+                    !writer.has_ended()
+                });
+                boomfs_io::spawn(flush_many(writers, force_close));
             }
             Recall::Flush => {
                 boomfs_io::spawn(async move { files.closings.flush_for_reader().await });

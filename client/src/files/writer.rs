@@ -7,6 +7,7 @@ mod commit;
 pub mod copy;
 mod dirty;
 pub mod flush;
+mod outage;
 mod overwrite;
 mod read;
 mod recovery;

@@ -3,6 +3,7 @@
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::metadata::layer::Metadata;
+use crate::metadata::revoked::Claim;
 use crate::retry::Deadline;
 use boomfs_wire::{Ino, errno};
 use std::sync::Arc;
@@ -12,7 +13,9 @@ impl Metadata {
     /// [`Metadata::end_close`], or `None` if the session has expired.
     pub fn begin_close(&self, ino: Ino, epoch: u64) -> Option<u64> {
         let mut state = self.state();
-        (state.epoch == epoch).then(|| state.hooks.closes.begin(ino))
+        state
+            .holds(Claim::Lease(ino), epoch)
+            .then(|| state.hooks.closes.begin(ino))
     }
 
     /// Whether a rename or link waits for a background close.

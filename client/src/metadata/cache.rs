@@ -9,13 +9,15 @@ use crate::metadata::flushes::Flushes;
 use crate::metadata::leases::Leases;
 use crate::metadata::local_ops::Local;
 use crate::metadata::races::Touch;
+use crate::metadata::revoked::{Claim, Revoked};
 use crate::metadata::setattr::SetAttr;
 use crate::session::hooks::{Command, HOOK_REQUESTS, Hooks, Reply};
 use crate::session::state::State;
 use boomfs_wire::{
-    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, ReadOp, SetTime, ToNameNode, errno,
+    Answer, Attr, Caller, Failure, FromNameNode, Ino, Kind, Op, ReadOp, Reclaimed, SetTime,
+    ToNameNode, errno,
 };
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -70,6 +72,9 @@ pub struct Cache {
     pub(super) leases: Leases,
     pub(super) flushes: Flushes,
     pub(super) closes: Closes,
+    revoked: Revoked,
+    /// The session was reclaimed, and the writers have not been told.
+    pub(super) was_reclaimed: bool,
     /// Files whose locks another client changed (false) or wants (true).
     pub(super) lock_notices: BTreeMap<Ino, bool>,
     /// Notified when a recall arrives.
@@ -161,7 +166,10 @@ impl Hooks for Cache {
                 | Op::AcquireStreamLease { .. }
                 | Op::Create { lease: true, .. }
                 | Op::TmpFile { .. }
-                    if attr.kind == Kind::File =>
+                    if attr.kind == Kind::File
+                        && !self
+                            .revoked
+                            .since_command(Claim::Lease(attr.ino), reply.seq) =>
                 {
                     self.leases.granted(attr, reply.seq)
                 }
@@ -274,7 +282,58 @@ impl Hooks for Cache {
         self.closes.lose();
         self.delegations.lose();
         self.leases.lose();
+        self.revoked = Revoked::default();
         self.committed.notify_waiters();
+    }
+
+    fn session_reclaimed(
+        &mut self,
+        reclaimed: &Reclaimed,
+        epoch: u64,
+        seq: u64,
+        queued: &mut VecDeque<Command<Tag>>,
+    ) {
+        let mut files = BTreeSet::from_iter(reclaimed.lost_leases.iter().copied());
+        let mut storing = queued.iter().filter_map(|command| stores_data(&command.op));
+        let loses_data =
+            storing.any(|file| files.contains(&file)) || self.closes.has_any_of(&files);
+        // A rename must not publish lost data, and later operations may depend on that rename.
+        let publishes = queued.iter().any(|command| is_barrier(&command.op));
+        if reclaimed.lost_delegations || loses_data && publishes {
+            self.drop_uncommitted(queued, &mut files);
+        }
+        for command in queued.iter_mut() {
+            if let Some(file) = stores_data(&command.op).filter(|file| files.contains(file)) {
+                self.closes.note_loss(file);
+            }
+            if let Op::Mkdir { lend, .. } = &mut command.op {
+                *lend &= !reclaimed.lost_delegations;
+            }
+        }
+        for file in files {
+            self.revoked.insert(Claim::Lease(file), epoch, seq);
+            self.leases.take_spare(file);
+            self.delegations.first_blocks.forget(file);
+            if self.closes.end(file, u64::MAX).is_some() {
+                self.closes.note_loss(file);
+            }
+        }
+        for file in &reclaimed.lost_locks {
+            self.revoked.insert(Claim::Locks(*file), epoch, seq);
+        }
+        if reclaimed.lost_delegations {
+            self.revoked.insert(Claim::Delegations, epoch, seq);
+            self.delegations.lose();
+        }
+        // Other clients may have changed the attributes of files.
+        self.delegations.evict_all();
+        self.was_reclaimed = true;
+        self.recalled.notify_one();
+        self.committed.notify_waiters();
+    }
+
+    fn is_revoked(&self, op: &Op, epoch: u64) -> bool {
+        Claim::of(op).is_some_and(|claim| self.revoked.since_epoch(claim, epoch))
     }
 
     fn closed(&mut self) {
@@ -380,6 +439,26 @@ impl Cache {
         command
     }
 
+    /// Makes the locally completed commands and the barriers fail, and collects the files that are now never created.
+    fn drop_uncommitted(&mut self, queued: &mut VecDeque<Command<Tag>>, files: &mut BTreeSet<Ino>) {
+        let mut lost = 0;
+        for command in queued {
+            if let Some(prediction) = &command.tag.prediction {
+                lost += 1;
+                self.revert(&command.op, &prediction.changes);
+                if let Op::Create { ino, .. } = command.op {
+                    files.insert(ino);
+                }
+            } else if !is_barrier(&command.op) {
+                continue;
+            }
+            command.epoch = Some(0);
+        }
+        if lost > 0 {
+            tracing::error!("{lost} uncommitted metadata changes are lost with the session");
+        }
+    }
+
     /// Forgets what a locally completed command did, apart from the cached entries.
     fn revert(&mut self, op: &Op, changes: &[Ino]) {
         match (op, changes) {
@@ -427,6 +506,11 @@ impl Cache {
 }
 
 impl State<Cache> {
+    /// Whether the session still has what it acquired in this epoch.
+    pub fn holds(&self, claim: Claim, epoch: u64) -> bool {
+        self.is_current(epoch) && !self.hooks.revoked.since_epoch(claim, epoch)
+    }
+
     /// Completes a command under a delegation and queues it if necessary. The caller must hold a window permit; the
     /// second result says whether it was consumed.
     pub fn apply_locally(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> (Local, bool) {

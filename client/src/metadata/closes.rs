@@ -107,6 +107,11 @@ impl Closes {
         first.is_some_and(|(first, _)| *first <= last)
     }
 
+    /// Whether a close of one of these files is pending.
+    pub fn has_any_of(&self, files: &BTreeSet<Ino>) -> bool {
+        self.pending.values().any(|file| files.contains(file))
+    }
+
     /// Whether a barrier is waiting.
     pub fn is_holding(&self) -> bool {
         self.is_pending(self.awaited)

@@ -486,7 +486,7 @@ impl Metadata {
         permit: SemaphorePermit<'_>,
     ) -> Local {
         let (mono_ns, mut state) = (self.io.mono_ns(), self.state());
-        if epoch.is_some_and(|epoch| epoch != state.epoch) {
+        if epoch.is_some_and(|epoch| !state.is_current(epoch)) {
             return Local::Remote;
         }
         if let Err(failure) = state.hooks.check_losses(op, losses) {
@@ -527,7 +527,7 @@ impl Metadata {
         match self.session.answer(pending).await {
             Ok(Answer::Inodes { first, count }) => {
                 let mut state = self.state();
-                if state.epoch == epoch {
+                if state.is_current(epoch) {
                     state.hooks.delegations.add_inodes(first, u64::from(count));
                 }
                 Ok(())

@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::metadata::cache::Cache;
 use crate::metadata::layer::Metadata;
+use crate::metadata::revoked::Claim;
 use crate::retry::Deadline;
 use crate::session::layer::{Session, stopped};
 use boomfs_io::Io;
@@ -18,6 +19,8 @@ pub enum Recall {
     Locks { ino: Ino, are_wanted: bool },
     /// A query or a read request waits for delegated operations. [`Metadata::flushed`] must follow.
     Flush,
+    /// The session was reclaimed. Replicas may have been copied or fenced while it had no leases.
+    AllLeases,
 }
 
 impl Metadata {
@@ -87,7 +90,7 @@ impl Metadata {
             if let Err(error) = answer {
                 tracing::debug!(%ino, "cannot release the write lease: {error}");
                 let mut state = session.state();
-                if state.epoch == epoch {
+                if state.holds(Claim::Lease(ino), epoch) {
                     state.hooks.leases.mark_in_doubt(ino);
                 }
             }
@@ -142,6 +145,9 @@ pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
             let mut state = session.state();
             if let Some((ino, are_wanted)) = state.hooks.lock_notices.pop_first() {
                 return Some(Recall::Locks { ino, are_wanted });
+            }
+            if std::mem::take(&mut state.hooks.was_reclaimed) {
+                return Some(Recall::AllLeases);
             }
             if state.hooks.flushes.start() {
                 state.send_now();

@@ -11,6 +11,7 @@ use crate::session::discovery::{CurrentLeader, Discovery, Found};
 use crate::session::handshake::Connection;
 use crate::session::hooks::Hooks;
 use crate::session::layer::{Phase, Session, stopped};
+use crate::session::reclaim::Temporary;
 use crate::session::sender::{Next, Sender};
 use crate::session::state::Effect;
 use crate::sync::Mutex;
@@ -57,7 +58,9 @@ impl Drop for Installed<'_> {
 impl<H: Hooks> Session<H> {
     /// Starts the session and waits for its first connection.
     pub async fn start(io: Io, config: Config, observer: bool) -> Result<Arc<Self>, Error> {
-        let deadline = Deadline::after(&io, config.deadline);
+        // A wrong address must be reported even if calls have no time limit.
+        let limit = Some(config.deadline).filter(|limit| *limit != Duration::MAX);
+        let deadline = Deadline::after(&io, limit.unwrap_or(limits::CALL_DEADLINE));
         let session = Arc::new(Self::new(io, config, observer));
         if session.config.namenodes.is_empty() {
             let what = format!("connect \"{}\"", session.config.name);
@@ -119,7 +122,7 @@ impl<H: Hooks> Session<H> {
                 Ok(Found::Leader(connection)) => *connection,
                 Ok(Found::Detour) => continue,
                 Err(failure) => {
-                    self.lose_session(&failure);
+                    self.expired(&failure).await;
                     backoff.wait(&self.io).await;
                     continue;
                 }
@@ -129,7 +132,7 @@ impl<H: Hooks> Session<H> {
             let since_ns = self.io.mono_ns();
             let end = self.serve(connection).await;
             let lasted_ns = self.io.mono_ns().saturating_sub(since_ns);
-            match self.ended_with(&addr, end) {
+            match self.ended_with(&addr, end).await {
                 None => return,
                 Some(moved) => next = moved,
             }
@@ -162,6 +165,49 @@ impl<H: Hooks> Session<H> {
         self.phase.set(Phase::Connected);
     }
 
+    /// Starts a second session with the same NameNodes, which is not reclaimed itself.
+    fn start_temporary(&self) -> Temporary<H> {
+        let config = Config {
+            namenodes: self.state().addresses.candidates(),
+            ..self.config.clone()
+        };
+        let session = Arc::new(Self::new(self.io.clone(), config, false));
+        session.state().cluster = self.state().cluster;
+        session.closing();
+        boomfs_io::spawn(Arc::clone(&session).run());
+        Temporary(session)
+    }
+
+    /// Reclaims the session that the NameNode has reported as expired, or else gives it up.
+    async fn expired(&self, failure: &Failure) {
+        let request = {
+            let mut state = self.state();
+            // A late reply must not change what the request says.
+            state.connection += 1;
+            (!state.closing).then(|| state.reclaim_request())
+        };
+        let Some(request) = request else {
+            return self.lose_session(failure);
+        };
+        match Box::pin(self.start_temporary().reclaim(request)).await {
+            Ok(reclaimed) => {
+                let mut state = self.state();
+                tracing::warn!(
+                    session = %state.session,
+                    lost_leases = reclaimed.lost_leases.len(),
+                    lost_locks = reclaimed.lost_locks.len(),
+                    "the session had expired and was reclaimed"
+                );
+                state.resume(&reclaimed);
+                self.window.add_permits(state.take_freed());
+            }
+            Err(error) => {
+                tracing::info!("the expired session was not reclaimed: {error}");
+                self.lose_session(failure);
+            }
+        }
+    }
+
     fn lose_session(&self, failure: &Failure) {
         let mut state = self.state();
         if !state.closing {
@@ -172,7 +218,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Records the end of a connection. Returns `None` to stop, or else the next connection if there already is one.
-    fn ended_with(&self, addr: &str, end: End) -> Option<Option<Connection>> {
+    async fn ended_with(&self, addr: &str, end: End) -> Option<Option<Connection>> {
         self.state().addresses.connected = None;
         let mut next = None;
         let error = match end {
@@ -190,11 +236,10 @@ impl<H: Hooks> Session<H> {
                 "no longer the leader".to_owned()
             }
             End::Refused(failure) => {
-                let is_out = failure.errno == errno::EACCES;
-                if is_out || failure.errno == errno::ESTALE && self.has_session() {
+                if failure.errno == errno::ESTALE && self.has_session() {
+                    self.expired(&failure).await;
+                } else if failure.errno == errno::EACCES {
                     self.lose_session(&failure);
-                }
-                if is_out {
                     self.state().streams.refuse(&failure);
                     self.phase.set(Phase::Refused(failure.clone()));
                 }

@@ -1,7 +1,7 @@
 //! Commands, and the interface through which the layer above observes them.
 
 use boomfs_wire::frame::{FrameError, encode_message};
-use boomfs_wire::{Answer, At, Caller, Failure, FromNameNode, Ino, Op, ToNameNode};
+use boomfs_wire::{Answer, At, Caller, Failure, FromNameNode, Ino, Op, Reclaimed, ToNameNode};
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -105,6 +105,17 @@ pub trait Hooks: Default + Send + 'static {
     fn renewal_messages(&mut self, mono_ns: u64) -> Vec<ToNameNode>;
     /// The session expired. `queued` holds the unsent commands, which may run in the next session.
     fn session_lost(&mut self, queued: &mut VecDeque<Command<Self::Tag>>);
+    /// The session was reclaimed, and continues with this epoch and sequence number. `queued` holds the commands that
+    /// have not run. Those that are given the epoch 0 fail.
+    fn session_reclaimed(
+        &mut self,
+        reclaimed: &Reclaimed,
+        epoch: u64,
+        seq: u64,
+        queued: &mut VecDeque<Command<Self::Tag>>,
+    );
+    /// Whether a command relies on something that the session has lost since this epoch.
+    fn is_revoked(&self, op: &Op, epoch: u64) -> bool;
     /// The client was closed.
     fn closed(&mut self);
 }

@@ -24,7 +24,7 @@ pub(super) enum Phase {
     Refused(Failure),
 }
 
-/// A client's session. If it expires, a new one with a higher epoch replaces it.
+/// A client's session. If it expires, it is reclaimed or replaced, and gets a higher epoch.
 pub struct Session<H: Hooks> {
     pub(super) io: Io,
     pub(super) config: Config,
@@ -48,7 +48,7 @@ pub struct Session<H: Hooks> {
 pub struct Pending {
     subject: Subject,
     answer: oneshot::Receiver<Outcome>,
-    deadline: Deadline,
+    pub deadline: Deadline,
 }
 
 /// A read request or query in progress. Dropping it cancels the request.
@@ -121,7 +121,7 @@ impl<H: Hooks> Session<H> {
         self.state().session
     }
 
-    /// Identifies the current session. Leases and locks are valid only in the epoch in which they were acquired.
+    /// Dates the leases and locks that are acquired now, so that their loss in a later epoch can be detected.
     pub fn epoch(&self) -> u64 {
         self.state().epoch
     }
@@ -132,6 +132,17 @@ impl<H: Hooks> Session<H> {
 
     pub fn is_connected(&self) -> bool {
         self.state().addresses.connected.is_some()
+    }
+
+    /// The number of the current connection, if there is one.
+    pub fn connection(&self) -> Option<u64> {
+        let state = self.state();
+        state.addresses.connected.as_ref().map(|_| state.connection)
+    }
+
+    /// Whether the client was closed, or refused by the cluster.
+    pub fn has_ended(&self) -> bool {
+        self.window.is_closed() || self.check_refused().is_err()
     }
 
     /// Replaces the configured NameNodes.

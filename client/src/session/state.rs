@@ -12,8 +12,8 @@ use crate::session::streams::Streams;
 use crate::traffic::Traffic;
 use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{
-    Answer, Caller, ClusterId, Failure, FromNameNode, QueryRequest, ReadOp, SessionId, ToNameNode,
-    errno,
+    Answer, Caller, ClusterId, Failure, FromNameNode, Op, QueryRequest, ReadOp, Reclaimed,
+    SessionId, ToNameNode, errno,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::oneshot;
@@ -42,8 +42,10 @@ pub struct State<H: Hooks> {
     pub addresses: Addresses,
     pub renewals: Renewals,
     pub streams: Streams,
-    /// Incremented for each new session.
+    /// Incremented for each new or reclaimed session.
     pub epoch: u64,
+    /// The epoch in which the session was opened.
+    first_epoch: u64,
     pub session: SessionId,
     /// The client has asked to end the session.
     pub(super) closing: bool,
@@ -89,6 +91,7 @@ impl<H: Hooks> State<H> {
     pub fn new(nonce: u64) -> Self {
         State {
             epoch: 1,
+            first_epoch: 1,
             nonce,
             next_seq: 1,
             next_req: 1,
@@ -261,7 +264,7 @@ impl<H: Hooks> State<H> {
             self.freed += 1;
             return;
         }
-        let end = if next.epoch.is_some_and(|epoch| epoch != self.epoch) {
+        let end = if self.is_obsolete(&next) {
             Outcome::SessionLost
         } else {
             let seq = self.next_seq;
@@ -337,6 +340,59 @@ impl<H: Hooks> State<H> {
         self.session = SessionId(0);
         self.nonce = nonce;
         self.epoch += 1;
+        self.first_epoch = self.epoch;
+    }
+
+    /// Whether an epoch belongs to the current session.
+    pub fn is_current(&self, epoch: u64) -> bool {
+        epoch >= self.first_epoch
+    }
+
+    /// The command that reopens this session after it has expired.
+    pub(super) fn reclaim_request(&self) -> Op {
+        Op::ReclaimSession {
+            session: self.session,
+            answered: self.early.last().copied().unwrap_or(self.acked),
+            sent: self.next_seq - 1,
+        }
+    }
+
+    /// Continues a reclaimed session. The commands that have not run return to the queue, and their sequence numbers
+    /// count as answered.
+    pub(super) fn resume(&mut self, reclaimed: &Reclaimed) {
+        for (seq, command) in self.sent.split_off(&reclaimed.next).into_iter().rev() {
+            self.queue.push_front(command);
+            self.overdrawn += 1;
+            self.acknowledge(seq);
+        }
+        self.send_now();
+        self.renewals.confirmed_ns = None;
+        self.epoch += 1;
+        let (epoch, seq) = (self.epoch, self.next_seq);
+        self.hooks
+            .session_reclaimed(reclaimed, epoch, seq, &mut self.queue);
+        for command in std::mem::take(&mut self.queue) {
+            if self.is_obsolete(&command) {
+                self.freed += 1;
+                self.discard(command, Outcome::SessionLost);
+            } else {
+                self.queue.push_back(command);
+            }
+        }
+    }
+
+    /// Whether a command relies on a session, lease or lock that is lost.
+    fn is_obsolete(&self, command: &Command<H::Tag>) -> bool {
+        let is_lost = |epoch| !self.is_current(epoch) || self.hooks.is_revoked(&command.op, epoch);
+        command.epoch.is_some_and(is_lost)
+    }
+
+    fn acknowledge(&mut self, seq: u64) {
+        self.early.insert(seq);
+        while self.early.remove(&(self.acked + 1)) {
+            self.acked += 1;
+            self.freed += 1;
+        }
     }
 
     /// Drops all requests, which fails their callers.
@@ -382,11 +438,7 @@ impl<H: Hooks> State<H> {
         let Some(command) = self.sent.remove(&seq) else {
             return Effect::None;
         };
-        self.early.insert(seq);
-        while self.early.remove(&(self.acked + 1)) {
-            self.acked += 1;
-            self.freed += 1;
-        }
+        self.acknowledge(seq);
         let reply = Reply {
             result,
             seq,

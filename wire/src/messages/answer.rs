@@ -159,6 +159,21 @@ pub enum Answer {
         /// The impaired DataNodes.
         datanodes: Vec<Impairment>,
     },
+    /// The result of [`Op::ReclaimSession`](super::Op::ReclaimSession).
+    Reclaimed(Reclaimed),
+}
+
+/// What a reclaimed session has missed, and lost to other clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reclaimed {
+    /// The sequence number of the first command that has not run.
+    pub next: u64,
+    /// The files whose write leases are lost.
+    pub lost_leases: Vec<Ino>,
+    /// The files whose locks are lost.
+    pub lost_locks: Vec<Ino>,
+    /// All directory delegations are lost.
+    pub lost_delegations: bool,
 }
 
 /// The result of [`ReadOp::ReadDelegated`](super::ReadOp::ReadDelegated).

@@ -711,6 +711,15 @@ pub enum Op {
         /// Any inode of the snapshot.
         ino: Ino,
     },
+    /// Reopens a session of the same certificate that has timed out. Answer: [`Answer::Reclaimed`].
+    ReclaimSession {
+        /// The expired session.
+        session: crate::SessionId,
+        /// The highest sequence number that has had a reply in it.
+        answered: u64,
+        /// The highest sequence number that was sent in it. The session continues after this one.
+        sent: u64,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

@@ -10,6 +10,7 @@ use crate::files::table::FileTable;
 use crate::files::tasks::{flush_before, flush_many};
 use crate::limits;
 use crate::metadata::layer::Metadata;
+use crate::metadata::revoked::Claim;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op};
@@ -73,6 +74,11 @@ impl Locks {
         }
     }
 
+    /// False if the locks that were acquired in this epoch were lost when the session expired.
+    fn holds(&self, ino: Ino, epoch: u64) -> bool {
+        self.meta.session.state().holds(Claim::Locks(ino), epoch)
+    }
+
     fn known(&self, ino: Ino) -> Option<Arc<LockedFile>> {
         self.files.lock().get(&ino).cloned()
     }
@@ -129,9 +135,14 @@ impl Locks {
                 io.sleep(Duration::from_nanos(yield_ns)).await;
             }
             let freed = file.freed.notified();
-            let locking = self
+            let locking = match self
                 .try_lock(&file, ino, handle, by, lock, cancel.is_some())
-                .await?;
+                .await
+            {
+                // No process has lost a lock.
+                Err(Error::SessionLost { .. }) if file.holders.lock().owners.is_empty() => continue,
+                locking => locking?,
+            };
             let Some(cancel) = cancel.as_mut().filter(|_| locking == LockOutcome::Barred) else {
                 return Ok(locking);
             };
@@ -192,7 +203,7 @@ impl Locks {
     ) -> Result<tokio::sync::MutexGuard<'a, LockState>, Error> {
         let mut state = file.state.lock().await;
         let epoch = self.meta.session.epoch();
-        if state.epoch != epoch {
+        if !self.holds(ino, state.epoch) {
             if !state.table.is_empty() {
                 let what = Subject::ino("lock", ino).to_string();
                 return Err(Error::SessionLost { what });
@@ -238,6 +249,11 @@ impl Locks {
         state.in_doubt = true;
         let caller = Caller::CHECKED;
         let answer = self.meta.command(&caller, op, Some(state.epoch)).await?;
+        // The reply may be one that the NameNode has kept for a reclaimed session.
+        if !self.holds(ino, state.epoch) {
+            let what = Subject::ino("lock", ino).to_string();
+            return Err(Error::SessionLost { what });
+        }
         let Answer::Locks {
             taken,
             kept,
@@ -294,7 +310,7 @@ impl Locks {
     ) {
         file.update_holders(&state);
         // Locks of an expired session are already released.
-        let is_current = state.epoch == self.meta.session.epoch();
+        let is_current = self.holds(ino, state.epoch);
         if is_current && !state.delegated {
             let now = self.claim(ino, &state.table).await;
             if state.in_doubt || now != state.published {
@@ -373,7 +389,7 @@ impl Locks {
             return Ok(());
         };
         let holders = file.holders.lock();
-        if holders.owners.is_empty() || holders.epoch == self.meta.session.epoch() {
+        if holders.owners.is_empty() || self.holds(ino, holders.epoch) {
             return Ok(());
         }
         let what = Subject::ino("use locks", ino).to_string();
@@ -397,7 +413,7 @@ impl Locks {
 
     async fn return_delegation(&self, ino: Ino, file: &LockedFile) {
         let mut state = file.state.lock().await;
-        if state.epoch == self.meta.session.epoch() && (state.delegated || state.in_doubt) {
+        if self.holds(ino, state.epoch) && (state.delegated || state.in_doubt) {
             let locks = self.claim(ino, &state.table).await;
             self.flush_and_publish(&mut state, ino, locks).await;
         }

@@ -9,6 +9,7 @@ use crate::limits;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The buffered bytes of a file that no write-back worker is flushing.
 pub struct Backlog {
@@ -122,8 +123,12 @@ impl Writer {
         self.send_next(&mut sender, how).await?;
         let pause = self.pause();
         self.drain(&mut sender, how).await?;
-        let submitted = self.submit_commit(false).await?;
+        let mut submitted = self.submit_commit(false).await?;
         drop((pause, sender));
+        // No call waits for this commit, so it can outlast an outage.
+        if let Some((_, pending)) = &mut submitted {
+            pending.deadline.postpone(Duration::MAX);
+        }
         self.committed(submitted).await
     }
 }

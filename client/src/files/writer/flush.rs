@@ -35,6 +35,7 @@ impl Writer {
         self.check("flush")?;
         // Pauses first, because the current sender keeps the lock for as long as writes arrive.
         let pause = matches!(how, Flush::ToMemory | Flush::Before).then(|| self.pause());
+        let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         self.check("flush")?;
         // A small new file is usually flushed by its close. Storing it whole needs one message instead of a pipeline.
@@ -132,6 +133,7 @@ impl Writer {
         if self.ended.swap(true, Ordering::AcqRel) {
             return self.opens.check();
         }
+        let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         let mut result = self.check("close");
         if result.is_ok() {

@@ -54,6 +54,7 @@ impl Writer {
             self.state().cut(size);
             self.buffer_space.notify_waiters();
         }
+        let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         self.check("set attributes")?;
         if set.size.is_some() {
@@ -136,6 +137,7 @@ impl Writer {
 
     /// Has the NameNode free as much of the range as it can.
     pub(super) async fn deallocate(&self, range: &Range<u64>) -> Result<(), Error> {
+        let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         self.check("punch hole")?;
         self.drain(&mut sender, PacketFlags::default()).await?;

@@ -8,6 +8,7 @@ use crate::files::writer::overwrite::SendError;
 use crate::files::writer::shared::{Cached, Sender, Writer};
 use crate::files::writer::state::{Block, Packet};
 use crate::limits;
+use crate::retry::Deadline;
 use bytes::Bytes;
 
 impl Writer {
@@ -90,7 +91,20 @@ impl Writer {
         for (offset, _) in &mut packet {
             *offset -= block_start;
         }
-        let sent = self.on_block(sender, block_start, &packet, how).await;
+        let mut deadline = self.deadline();
+        let sent = loop {
+            let connection = self.meta.session.connection();
+            let sent = self
+                .on_block(sender, block_start, &packet, how, deadline)
+                .await;
+            if sent.is_ok() {
+                break sent;
+            }
+            match self.retry_after_outage(connection).await {
+                Some(next) => deadline = next,
+                None => break sent,
+            }
+        };
         match &sent {
             Ok(()) => {
                 sender.cursor = end;
@@ -123,7 +137,8 @@ impl Writer {
         let length = |block: &Block| block.at.length;
         let end = self.state().blocks.get(&block_start).map_or(0, length);
         let nothing = [(end, Bytes::new())];
-        self.on_block(sender, block_start, &nothing, how).await
+        self.on_block(sender, block_start, &nothing, how, self.deadline())
+            .await
     }
 
     /// Sends a packet with block-relative offsets, rebuilding the pipeline until all its members acknowledge. A packet
@@ -134,6 +149,7 @@ impl Writer {
         block_start: u64,
         packet: &'a [(u64, Bytes)],
         how: PacketFlags,
+        mut deadline: Deadline,
     ) -> boomfs_io::Boxed<'a, Result<(), Error>> {
         Box::pin(async move {
             let (io, pool) = (&self.io, &self.pool);
@@ -141,7 +157,7 @@ impl Writer {
             let (mut open, slot) = match cached {
                 Some(cached) => (Some(cached.pipeline), Some(cached.slot)),
                 None if how.close => (None, None),
-                None => (None, self.cache_slot(sender).await),
+                None => (None, deadline.suspended(io, self.cache_slot(sender)).await),
             };
             let how = PacketFlags {
                 close: how.close || slot.is_none(),
@@ -153,7 +169,6 @@ impl Writer {
                 _ => None,
             };
             let route = self.route(block_start, whole.is_some());
-            let deadline = self.deadline();
             self.meta.wait_for_create(self.ino, deadline).await?;
             let mut attempt = Attempt::start(&self.pool, route, deadline).await;
             // A pipeline with an unresponsive member is abandoned; the other members get a new one.

@@ -11,6 +11,7 @@ use crate::files::opens::{LeasePeriod, Opens};
 use crate::files::writer::state::WriterState;
 use crate::limits;
 use crate::metadata::layer::Metadata;
+use crate::metadata::revoked::Claim;
 use crate::retry::{Deadline, nanos};
 use crate::sync::Mutex;
 use boomfs_io::Io;
@@ -75,6 +76,8 @@ pub struct Writer {
     pub(super) in_background: AtomicBool,
     /// Finishing does not wait for a command that only releases the lease.
     pub releases_lazily: AtomicBool,
+    /// How many calls wait for the buffered data, and the deadline of the first.
+    pub(super) waiters: Mutex<Option<(usize, Deadline)>>,
     state: Mutex<WriterState>,
     pub(super) sender: tokio::sync::Mutex<Sender>,
     /// Held from choosing the mtime of a commit until the commit is queued.
@@ -129,6 +132,7 @@ impl Writer {
             has_block: AtomicBool::new(attr.allocated > 0),
             in_background: AtomicBool::new(false),
             releases_lazily: AtomicBool::new(false),
+            waiters: Mutex::default(),
             state: Mutex::new(WriterState::new(attr, unsynced)),
             sender: tokio::sync::Mutex::default(),
             committing: tokio::sync::Mutex::default(),
@@ -151,9 +155,12 @@ impl Writer {
         Deadline::after(&self.io, span)
     }
 
-    /// Whether the session that acquired the lease is still current.
+    /// False if the lease was lost when the session expired.
     pub fn has_lease(&self) -> bool {
-        self.meta.session.epoch() == self.epoch
+        self.meta
+            .session
+            .state()
+            .holds(Claim::Lease(self.ino), self.epoch)
     }
 
     /// Whether the lease is released or being released.

@@ -97,7 +97,7 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok ok ok ok",
             "CloseSession ReturnLoans SetLocks ReleaseLease Lookup ReadDir NextCookie ReadLink Xattrs Locate \
-             StatFs Status ListNames Access Quota Gateways ClusterTime",
+             StatFs Status ListNames Access Quota Gateways ClusterTime ReclaimSession",
         ),
         (
             "ok ok ok ok EROFS",

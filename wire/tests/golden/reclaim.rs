@@ -1,0 +1,20 @@
+//! The messages that reclaim an expired session.
+
+use super::*;
+use boomfs_wire::Reclaimed;
+
+pub fn messages(book: &mut Book) {
+    let op = Op::ReclaimSession {
+        session: SessionId(1),
+        answered: 2,
+        sent: 4,
+    };
+    book.op("reclaim_session", op);
+    let reclaimed = Reclaimed {
+        next: 3,
+        lost_leases: vec![Ino(5)],
+        lost_locks: vec![Ino(6)],
+        lost_delegations: true,
+    };
+    book.answer("reclaimed", Answer::Reclaimed(reclaimed));
+}
