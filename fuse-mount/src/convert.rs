@@ -39,14 +39,6 @@ pub(crate) fn is_checked_later(attr: &FileAttr) -> bool {
     !matches!(attr.kind, FileType::Symlink | FileType::NamedPipe) && attr.rdev == 0
 }
 
-/// How long the kernel may cache a name.
-pub(crate) fn entry_ttl(attr: &FileAttr, ttl: Duration) -> Duration {
-    match is_checked_later(attr) {
-        true => ttl,
-        false => Duration::ZERO,
-    }
-}
-
 pub(crate) fn file_type(kind: Kind) -> FileType {
     match kind {
         Kind::File => FileType::RegularFile,

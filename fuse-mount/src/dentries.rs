@@ -1,19 +1,27 @@
 //! The names that the kernel may resolve from its cache, without a request.
 //!
 //! Requests carry inode numbers, not paths. This table tells which names may have led to an inode, so that they can be
-//! checked at the NameNode (`ops/revalidate.rs`).
+//! checked at the NameNode (`ops/revalidate.rs`, `ops/locked_names.rs`).
+//!
+//! The kernel repeats a refused call only once, which is not enough for a file that another client replaces again and
+//! again. Such a *contended* name is not cached, so every call looks it up and needs no check.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"
 )]
 
 use boomfs_client::{At, Ino};
+use fuser::{FileAttr, FileType};
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A name is kept this long after the kernel stops using it, for requests whose path was resolved just before.
 const GRACE: Duration = Duration::from_secs(2);
+/// The timeout of a name starts when its caller has been scheduled, and is rounded up.
+pub(crate) const KERNEL_DELAY: Duration = Duration::from_millis(100);
+/// How long a name is contended after another client has changed it.
+const CONTENTION: Duration = Duration::from_secs(2);
 /// Names kept per inode. Each costs a read request when the inode is opened.
 const MAX_NAMES: usize = 8;
 /// Maximum components of a path that is checked.
@@ -28,6 +36,39 @@ struct Dentry {
     key: Key,
     since: Instant,
     lifetime: Duration,
+    /// A request that was sent at or after this time has found the name.
+    fetched: Instant,
+    /// The kernel looks the name up before its next use.
+    is_expired: bool,
+    /// That has been so for every use.
+    is_contended: bool,
+}
+
+/// What a name leads to, as of a request that was sent at `fetched`.
+#[derive(Clone, Copy)]
+pub(crate) struct Entry {
+    ino: Ino,
+    is_file: bool,
+    fetched: Instant,
+}
+
+impl Entry {
+    pub(crate) fn of(attr: &FileAttr, fetched: Instant) -> Entry {
+        Entry {
+            ino: Ino(attr.ino.0),
+            is_file: attr.kind == FileType::RegularFile,
+            fetched,
+        }
+    }
+}
+
+/// A name that the kernel would use without a request.
+pub(crate) struct CachedName {
+    pub at: At,
+    pub ino: Ino,
+    /// When the kernel was told.
+    pub since: Instant,
+    pub fetched: Instant,
 }
 
 impl Dentry {
@@ -42,6 +83,10 @@ struct Table {
     targets: HashMap<Key, Ino>,
     /// The names of each inode, oldest first, including those that were just found to be outdated.
     names: HashMap<Ino, Vec<Dentry>>,
+    /// When each contended name was last found to have changed.
+    changed: HashMap<Key, Instant>,
+    /// When the NameNode last granted a lock. Replies to earlier requests must not be cached.
+    locked: Option<Instant>,
     sweep_at: usize,
 }
 
@@ -68,8 +113,23 @@ impl Table {
         let ino = self.targets.remove(key)?;
         let mut names = self.names.get_mut(&ino)?.iter_mut();
         let dentry = names.find(|known| known.key == *key)?;
-        (dentry.since, dentry.lifetime) = (now, GRACE);
+        (dentry.since, dentry.lifetime, dentry.is_expired) = (now, GRACE, true);
+        self.changed.insert(key.clone(), now);
         Some(ino)
+    }
+
+    fn is_contended(&self, ino: Ino, key: &Key, now: Instant) -> bool {
+        let was_cached = |name: &Dentry| name.is_live(now) && !name.is_contended;
+        self.changed
+            .get(key)
+            .is_some_and(|at| now.saturating_duration_since(*at) < CONTENTION)
+            && !self.names.get(&ino).into_iter().flatten().any(was_cached)
+    }
+
+    /// The entry behind a name, unless the kernel has been told of it again.
+    fn unchanged(&mut self, name: &CachedName) -> Option<&mut Dentry> {
+        let mut names = self.names.get_mut(&name.ino)?.iter_mut();
+        names.find(|known| known.since == name.since && known.key == key(&name.at))
     }
 
     fn insert(&mut self, ino: Ino, dentry: Dentry) {
@@ -105,6 +165,8 @@ impl Table {
             names.retain(|name| name.is_live(now));
             !names.is_empty()
         });
+        self.changed
+            .retain(|_, at| now.saturating_duration_since(*at) < CONTENTION);
         let names = &self.names;
         self.targets.retain(|key, ino| {
             let mut known = names.get(ino).into_iter().flatten();
@@ -138,25 +200,93 @@ impl Dentries {
 
     /// Records what the kernel is told about a name; `None` if it does not exist. Returns the inode that the name led
     /// to before, if that was another one.
-    pub(crate) fn record_reply(&self, dir: Ino, name: &[u8], target: Option<Ino>) -> Option<Ino> {
+    pub(crate) fn record_reply(&self, dir: Ino, name: &[u8], target: Option<Entry>) -> Option<Ino> {
         if self.ttl.is_zero() || matches!(name, b"." | b"..") {
             return None;
         }
         let (key, since) = ((dir, name.to_vec()), Instant::now());
         let mut table = self.table();
-        let is_same = table.targets.get(&key) == target.as_ref();
+        let is_same = table.targets.get(&key) == target.as_ref().map(|entry| &entry.ino);
         let displaced = (!is_same).then(|| table.displace(&key, since)).flatten();
-        if let Some(ino) = target {
+        if let Some(Entry {
+            ino,
+            is_file,
+            fetched,
+        }) = target
+        {
+            let is_contended = is_file && table.is_contended(ino, &key, since);
             let lifetime = self.ttl.saturating_add(GRACE);
             let dentry = Dentry {
                 key,
                 since,
                 lifetime,
+                fetched,
+                is_expired: is_contended || table.locked > Some(fetched),
+                is_contended,
             };
             table.insert(ino, dentry);
             table.sweep(since);
         }
         displaced
+    }
+
+    /// Whether the kernel may cache the name that was just recorded for an inode.
+    pub(crate) fn may_cache(&self, ino: Ino) -> bool {
+        let table = self.table();
+        let newest = table.names.get(&ino).and_then(|names| names.last());
+        newest.is_none_or(|name| !name.is_expired)
+    }
+
+    /// The directory of a file that has only contended names, so that a call by path has just looked it up.
+    pub(crate) fn contended_in(&self, ino: Ino) -> Option<Ino> {
+        let (table, now) = (self.table(), Instant::now());
+        let mut live = table
+            .names
+            .get(&ino)?
+            .iter()
+            .filter(|name| name.is_live(now));
+        let dir = live.clone().next_back()?.key.0;
+        live.all(|name| name.is_contended).then_some(dir)
+    }
+
+    /// Records the grant of a lock, and returns the names that the kernel has cached, by directory.
+    pub(crate) fn locked(&self) -> HashMap<Ino, Vec<CachedName>> {
+        let (mut table, now) = (self.table(), Instant::now());
+        table.locked = Some(now);
+        let (mut cached, mut live) = (HashMap::<_, Vec<_>>::new(), 0);
+        for (&ino, names) in &table.names {
+            for name in names.iter().filter(|name| name.is_live(now)) {
+                live += 1;
+                if !name.is_expired && name.is_live(now + GRACE - KERNEL_DELAY) {
+                    let (base, path) = (name.key.0, vec![name.key.1.clone()]);
+                    cached.entry(base).or_default().push(CachedName {
+                        at: At { base, path },
+                        ino,
+                        since: name.since,
+                        fetched: name.fetched,
+                    });
+                }
+            }
+        }
+        if 2 * live < table.names.len() {
+            table.sweep_at = 0;
+            table.sweep(now);
+        }
+        cached
+    }
+
+    /// Records that a request which was sent at `fetched` has found a name to be current.
+    pub(crate) fn confirmed(&self, name: &CachedName, fetched: Instant) {
+        if let Some(dentry) = self.table().unchanged(name) {
+            dentry.fetched = fetched;
+        }
+    }
+
+    /// Records that the kernel will look a name up before it uses it again.
+    pub(crate) fn expired(&self, name: &CachedName) {
+        if let Some(dentry) = self.table().unchanged(name) {
+            (dentry.lifetime, dentry.is_expired) = (dentry.since.elapsed() + GRACE, true);
+        }
     }
 
     /// What the kernel was told last about a name.
@@ -230,6 +360,44 @@ mod tests {
         At { base, path }
     }
 
+    fn entry(ino: Ino) -> Option<Entry> {
+        let (is_file, fetched) = (ino != DIR, Instant::now());
+        Some(Entry {
+            ino,
+            is_file,
+            fetched,
+        })
+    }
+
+    #[test]
+    fn the_successor_of_a_replaced_file_is_not_cached() {
+        let dentries = Dentries::new(TTL);
+        dentries.record_reply(DIR, b"f", entry(OLD));
+        assert!(dentries.may_cache(OLD));
+        dentries.record_reply(DIR, b"f", None);
+        dentries.record_reply(DIR, b"f", entry(NEW));
+        assert!(!dentries.may_cache(NEW));
+        assert_eq!(
+            [OLD, NEW].map(|ino| dentries.contended_in(ino)),
+            [None, Some(DIR)]
+        );
+        dentries.record_reply(DIR, b"link", entry(NEW));
+        assert_eq!(dentries.contended_in(NEW), None);
+    }
+
+    #[test]
+    fn a_lock_covers_cached_names_and_lookups_in_progress() {
+        let dentries = Dentries::new(TTL);
+        let in_progress = entry(NEW);
+        dentries.record_reply(DIR, b"a", entry(OLD));
+        let cached = dentries.locked().remove(&DIR).unwrap();
+        assert_eq!((cached.len(), cached[0].ino), (1, OLD));
+        dentries.record_reply(DIR, b"b", in_progress);
+        assert!(!dentries.may_cache(NEW));
+        dentries.expired(&cached[0]);
+        assert!(dentries.locked().is_empty());
+    }
+
     fn names(dentries: &Dentries, ino: Ino) -> Vec<At> {
         dentries.paths(ino, |_, _| false)
     }
@@ -237,9 +405,9 @@ mod tests {
     #[test]
     fn a_path_extends_through_cached_directories() {
         let dentries = Dentries::new(TTL);
-        dentries.record_reply(Ino::ROOT, b"d", Some(DIR));
-        dentries.record_reply(DIR, b"f", Some(OLD));
-        dentries.record_reply(DIR, b".", Some(DIR));
+        dentries.record_reply(Ino::ROOT, b"d", entry(DIR));
+        dentries.record_reply(DIR, b"f", entry(OLD));
+        dentries.record_reply(DIR, b".", entry(DIR));
         assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
         assert_eq!(dentries.paths(OLD, |_, _| true), [at(Ino::ROOT, "d/f")]);
     }
@@ -247,9 +415,9 @@ mod tests {
     #[test]
     fn a_directory_that_was_just_found_elsewhere_has_both_paths() {
         let dentries = Dentries::new(TTL);
-        dentries.record_reply(Ino::ROOT, b"d", Some(DIR));
-        dentries.record_reply(DIR, b"f", Some(OLD));
-        dentries.record_reply(Ino::ROOT, b"e", Some(DIR));
+        dentries.record_reply(Ino::ROOT, b"d", entry(DIR));
+        dentries.record_reply(DIR, b"f", entry(OLD));
+        dentries.record_reply(Ino::ROOT, b"e", entry(DIR));
         let both = [at(Ino::ROOT, "d/f"), at(Ino::ROOT, "e/f")];
         assert_eq!(dentries.paths(OLD, |_, _| true), both);
         let later = dentries.table().of_directory(DIR, Instant::now() + GRACE);
@@ -259,9 +427,9 @@ mod tests {
     #[test]
     fn a_name_that_changed_elsewhere_stays_for_requests_in_flight() {
         let dentries = Dentries::new(TTL);
-        assert_eq!(dentries.record_reply(DIR, b"f", Some(OLD)), None);
-        assert_eq!(dentries.record_reply(DIR, b"f", Some(OLD)), None);
-        assert_eq!(dentries.record_reply(DIR, b"f", Some(NEW)), Some(OLD));
+        assert_eq!(dentries.record_reply(DIR, b"f", entry(OLD)), None);
+        assert_eq!(dentries.record_reply(DIR, b"f", entry(OLD)), None);
+        assert_eq!(dentries.record_reply(DIR, b"f", entry(NEW)), Some(OLD));
         assert_eq!(names(&dentries, OLD), [at(DIR, "f")]);
         let later = Instant::now() + GRACE;
         let mut table = dentries.table();
@@ -277,8 +445,8 @@ mod tests {
     fn own_renames_and_removals_leave_no_outdated_name() {
         let dentries = Dentries::new(TTL);
         let (a, b) = (at(DIR, "a"), at(DIR, "b"));
-        dentries.record_reply(DIR, b"a", Some(OLD));
-        dentries.record_reply(DIR, b"b", Some(NEW));
+        dentries.record_reply(DIR, b"a", entry(OLD));
+        dentries.record_reply(DIR, b"b", entry(NEW));
         dentries.renamed(&a, &b, true);
         assert_eq!(names(&dentries, OLD), [at(DIR, "b")]);
         assert_eq!(names(&dentries, NEW), [at(DIR, "a")]);

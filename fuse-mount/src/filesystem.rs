@@ -66,8 +66,8 @@ fn reply_xattr(reply: ReplyXattr, value: &[u8], size: u32) {
     }
 }
 
-fn reply_entry(reply: ReplyEntry, ttl: Duration, attr: &FileAttr) {
-    reply.entry_with_ttls(&ttl, &convert::entry_ttl(attr, ttl), attr, GENERATION);
+fn reply_entry(reply: ReplyEntry, state: &State, ttl: Duration, attr: &FileAttr) {
+    reply.entry_with_ttls(&ttl, &state.entry_ttl(attr, ttl), attr, GENERATION);
 }
 
 pub(crate) struct FuseHandler {
@@ -174,7 +174,7 @@ impl Filesystem for FuseHandler {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let ticket = self.begin(Call::Lookup, request, parent);
-        answer!(self, ticket, reply, |state| state.lookup(&ticket, at), (attr, ttl) => reply_entry(reply, ttl, &attr),
+        answer!(self, ticket, reply, |state| state.lookup(&ticket, at), (attr, ttl) => reply_entry(reply, &state, ttl, &attr),
             else (attr, _) => state.discard_entry(&attr));
     }
 
@@ -268,7 +268,7 @@ impl Filesystem for FuseHandler {
         let caller = self.state.creator(&requester, ino(parent), mode);
         let ticket = self.begin(Call::Mknod, request, parent);
         answer!(self, ticket, reply, |state| state.mknod(&ticket, caller, at, kind, new_mode(mode, umask), rdev),
-            attr => reply_entry(reply, state.ttl, &attr),
+            attr => reply_entry(reply, &state, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -286,7 +286,7 @@ impl Filesystem for FuseHandler {
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Mkdir, request, parent);
         answer!(self, ticket, reply, |state| state.mkdir(&ticket, caller, at, new_mode(mode, umask)),
-            attr => reply_entry(reply, state.ttl, &attr),
+            attr => reply_entry(reply, &state, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -318,7 +318,7 @@ impl Filesystem for FuseHandler {
         let target = target.as_os_str().as_bytes().to_vec();
         let ticket = self.begin(Call::Symlink, request, parent);
         answer!(self, ticket, reply, |state| state.symlink(&ticket, caller, at, target),
-            attr => reply_entry(reply, state.ttl, &attr),
+            attr => reply_entry(reply, &state, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -356,7 +356,7 @@ impl Filesystem for FuseHandler {
         let caller = self.state.caller_in(&Requester::of(request), &[at.base]);
         let ticket = self.begin(Call::Link, request, parent).and(number);
         answer!(self, ticket, reply, |state| state.link(&ticket, caller, ino(number), at),
-            attr => reply_entry(reply, state.ttl, &attr),
+            attr => reply_entry(reply, &state, state.ttl, &attr),
             else attr => state.discard_entry(&attr));
     }
 
@@ -394,7 +394,7 @@ impl Filesystem for FuseHandler {
         let opened = OpenMode::new(OpenFlags(flags));
         let ticket = self.begin(Call::Create, request, parent);
         answer!(self, ticket, reply, |state| state.create(&ticket, &requester, at, new_mode(mode, umask), opened),
-            (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
+            (attr, handle, flags) => reply.created(&state.entry_ttl(&attr, state.ttl), &attr, GENERATION, FileHandle(handle), flags),
             else (attr, handle, _) => state.discard_created(&attr, handle).await);
     }
 

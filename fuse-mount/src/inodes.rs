@@ -15,6 +15,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+/// SQLite's WAL index. Each connection locks it, and maps it only later.
+const SHARED_MEMORY_SUFFIX: &[u8] = b"-shm";
+
 /// The attributes that reveal a change to a file's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
@@ -34,6 +37,15 @@ impl Version {
             size: attr.size,
         }
     }
+}
+
+#[derive(Debug)]
+struct Remembered {
+    attr: Attr,
+    /// The attributes have not changed since this time, or an earlier one.
+    since: Instant,
+    /// The kernel's name for a directory.
+    name: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -61,13 +73,19 @@ struct Inode {
     size: KernelSize,
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
     /// needed for `fstat` after a removal.
-    last: Option<Box<Attr>>,
+    last: Option<Box<Remembered>>,
     /// The directory in which the kernel has its entry for this directory; 0 if unknown.
     parent: Ino,
     /// When the inode was last seen without extended attributes.
     plain: Option<Instant>,
     /// When its attributes were last read from the NameNode, or it was last open.
     confirmed: Option<Instant>,
+    /// It is a regular file whose last attributes had one link.
+    has_one_link: bool,
+    /// This mount has removed its last name, and keeps it alive until the kernel forgets it.
+    is_kept: bool,
+    /// It has the name of a file that programs lock before they map it.
+    is_shared_memory: bool,
     /// The inode may have set-id bits or file capabilities.
     privileged: bool,
     /// It was created as a temporary file in an overlayfs work directory and has no name yet.
@@ -81,6 +99,22 @@ struct Inode {
 }
 
 impl Inode {
+    /// Returns since when the inode has had these attributes.
+    fn remember(&mut self, attr: &Attr) -> Instant {
+        let (since, name) = (Instant::now(), Vec::new());
+        let last = self.last.get_or_insert_with(|| {
+            Box::new(Remembered {
+                attr: attr.clone(),
+                since,
+                name,
+            })
+        });
+        if last.attr != *attr {
+            (last.attr, last.since) = (attr.clone(), since);
+        }
+        last.since
+    }
+
     /// Whether a program may be reading a cached last page whose padding these attributes would add to the file. New
     /// permissions take precedence, because the kernel ignores a reply that follows an invalidation.
     fn would_expose_padding(&self, attr: &Attr) -> bool {
@@ -171,12 +205,13 @@ impl Inodes {
             inode.newest = inode.newest.max(version.contents);
             inode.record_size(attr, turn.is_some());
             inode.permissions = [attr.mode, attr.uid, attr.gid];
+            inode.has_one_link = attr.kind == Kind::File && attr.nlink == 1;
             inode.copy_up &= attr.nlink == 0;
             inode.confirmed = Some(Instant::now());
             inode.plain = inode.confirmed.filter(|_| !attr.extended);
             inode.privileged = attr.extended || attr.mode & 0o6000 != 0;
             if !matches!(attr.kind, Kind::File | Kind::Symlink) {
-                inode.last = Some(Box::new(attr.clone()));
+                inode.remember(attr);
             }
             // A reply may predate the last commit.
             let newest = |data: u64| data.max(version.contents);
@@ -201,21 +236,69 @@ impl Inodes {
     }
 
     /// Records that the kernel is told of an entry in `parent`.
-    pub(crate) fn placed(&self, attr: &FileAttr, parent: Ino) {
+    pub(crate) fn placed(&self, attr: &FileAttr, parent: Ino, name: &[u8]) {
+        let ino = Ino(attr.ino.0);
         if attr.kind == FileType::Directory {
-            self.moved(Ino(attr.ino.0), None, parent);
+            self.moved(ino, None, parent, name);
+        } else if name.ends_with(SHARED_MEMORY_SUFFIX) {
+            self.with(|table| table.entry(ino).or_default().is_shared_memory = true);
         }
     }
 
+    /// Whether a file counts as mapped as soon as it is locked (S33).
+    pub(crate) fn is_shared_memory(&self, ino: Ino) -> bool {
+        self.with(|table| table.get(&ino).is_some_and(|inode| inode.is_shared_memory))
+    }
+
     /// Records that the kernel moves a directory to `to`; with `from`, only if it has its entry there.
-    pub(crate) fn moved(&self, dir: Ino, from: Option<Ino>, to: Ino) {
+    pub(crate) fn moved(&self, dir: Ino, from: Option<Ino>, to: Ino, name: &[u8]) {
         self.with(|table| {
             let inode = table.get_mut(&dir);
             if let Some(inode) = inode.filter(|inode| from.is_none_or(|from| from == inode.parent))
             {
                 inode.parent = to;
+                if let Some(last) = &mut inode.last {
+                    name.clone_into(&mut last.name);
+                }
             }
         });
+    }
+
+    /// The directory that the kernel was last told to have this name. Scans all inodes.
+    pub(crate) fn known_directory(&self, parent: Ino, name: &[u8]) -> Option<Attr> {
+        self.with(|table| {
+            let children = table.values().filter(|inode| inode.parent == parent);
+            let children =
+                children.filter_map(|inode| Some((inode.confirmed, inode.last.as_ref()?)));
+            let named = children.filter(|(_, last)| last.name == name);
+            Some(
+                named
+                    .max_by_key(|(confirmed, _)| *confirmed)?
+                    .1
+                    .attr
+                    .clone(),
+            )
+        })
+    }
+
+    /// Since when a directory is known to have had these attributes, and therefore the same entries.
+    pub(crate) fn unchanged_since(&self, attr: &Attr) -> Option<Instant> {
+        self.with(|table| Some(table.get_mut(&attr.ino)?.remember(attr)))
+    }
+
+    /// Records that this mount has removed a name of a file. Returns true if it must keep the file alive until
+    /// [`Inodes::forget`] returns true.
+    pub(crate) fn keep_unlinked(&self, ino: Ino) -> bool {
+        self.with(|table| {
+            let last_link = table
+                .get_mut(&ino)
+                .filter(|inode| inode.has_one_link && inode.lookups > 0);
+            last_link.is_some_and(|inode| !std::mem::replace(&mut inode.is_kept, true))
+        })
+    }
+
+    pub(crate) fn is_kept(&self, ino: Ino) -> bool {
+        self.with(|table| table.get(&ino).is_some_and(|inode| inode.is_kept))
     }
 
     /// Whether the kernel has its entry for a directory in another parent than this one.
@@ -333,7 +416,7 @@ impl Inodes {
 
     /// Whether the kernel was last told that a directory has no permission bits.
     pub(crate) fn has_no_permissions(&self, dir: Ino) -> bool {
-        self.with(|table| Some(table.get(&dir)?.last.as_ref()?.mode & 0o777)) == Some(0)
+        self.with(|table| Some(table.get(&dir)?.last.as_ref()?.attr.mode & 0o777)) == Some(0)
     }
 
     /// Records that the file has no set-id bits or capabilities.
@@ -347,21 +430,24 @@ impl Inodes {
 
     /// Attributes for a removed directory or special file that the kernel still references.
     pub(crate) fn removed(&self, ino: Ino) -> Option<Attr> {
-        let last = self.with(|table| table.get(&ino)?.last.clone())?;
+        let last = self.with(|table| Some(table.get(&ino)?.last.as_ref()?.attr.clone()))?;
         Some(Attr {
             nlink: 0,
             size: 0,
-            ..*last
+            ..last
         })
     }
 
-    pub(crate) fn forget(&self, ino: Ino, lookups: u64) {
+    /// Returns true if this was the kernel's last reference to a file that the mount has kept alive.
+    pub(crate) fn forget(&self, ino: Ino, lookups: u64) -> bool {
         self.with(|table| {
-            if let Some(inode) = table.get_mut(&ino) {
+            let was_kept = table.get_mut(&ino).is_some_and(|inode| {
                 inode.lookups = inode.lookups.saturating_sub(lookups);
-            }
+                inode.lookups == 0 && std::mem::take(&mut inode.is_kept)
+            });
             drop_unused(table, ino);
-        });
+            was_kept
+        })
     }
 
     /// Counts a new handle. Must be paired with [`Inodes::closed`].
@@ -581,195 +667,4 @@ fn drop_unused(table: &mut Table, ino: Ino) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const INO: Ino = Ino(9);
-
-    fn version(contents: u64, size: u64) -> Version {
-        Version {
-            contents,
-            mtime_ns: 7,
-            size,
-        }
-    }
-
-    fn attr(contents: u64, size: u64) -> Attr {
-        Attr {
-            ino: INO,
-            kind: Kind::File,
-            mode: 0,
-            uid: 0,
-            gid: 0,
-            size,
-            allocated: 0,
-            nlink: 1,
-            rdev: 0,
-            atime_ns: 0,
-            mtime_ns: 7,
-            ctime_ns: 0,
-            crtime_ns: 0,
-            block_size: 0,
-            replication: 0,
-            contents,
-            extended: false,
-        }
-    }
-
-    fn open(inodes: &Inodes, version: Version, fresh: bool) -> OpenAdvice {
-        inodes.opening(INO);
-        inodes.opened(INO, version, fresh, None)
-    }
-
-    fn advice(keep_cache: bool, forget_attributes: bool) -> OpenAdvice {
-        OpenAdvice {
-            keep_cache,
-            forget_attributes,
-        }
-    }
-
-    #[test]
-    fn inode_is_dropped_when_forgotten_and_closed() {
-        let inodes = Inodes::default();
-        inodes.record_reply(&attr(1, 1), true, None);
-        inodes.record_reply(&attr(1, 1), true, None);
-        open(&inodes, version(1, 1), false);
-        inodes.forget(INO, 2);
-        assert_eq!(inodes.len(), 1);
-        inodes.closed(INO);
-        assert_eq!(inodes.len(), 0);
-        inodes.forget(INO, 5);
-        inodes.record_reply(&attr(1, 1), false, None);
-        assert_eq!(inodes.len(), 0);
-    }
-
-    #[test]
-    fn pages_are_kept_only_over_opens_of_one_version() {
-        let inodes = Inodes::default();
-        inodes.record_reply(&attr(1, 1), true, None);
-        assert_eq!(open(&inodes, version(1, 1), false), advice(false, false));
-        inodes.closed(INO);
-        assert_eq!(open(&inodes, version(1, 1), false), advice(true, false));
-        inodes.closed(INO);
-        assert_eq!(open(&inodes, version(2, 1), false), advice(false, true));
-        assert_eq!(open(&inodes, version(2, 1), false), advice(true, false));
-    }
-
-    fn turn(begun: u64, contents: u64) -> LeasePeriod {
-        LeasePeriod { begun, contents }
-    }
-
-    fn wrote(turn: LeasePeriod, size: u64) -> WriteOutcome {
-        WriteOutcome {
-            offset: 0,
-            size,
-            mtime_ns: 8,
-            turn,
-        }
-    }
-
-    #[test]
-    fn own_writes_keep_their_pages() {
-        let inodes = Inodes::default();
-        inodes.record_reply(&attr(1, 0), true, None);
-        assert_eq!(open(&inodes, version(1, 0), true), advice(true, false));
-        assert!(!inodes.wrote(INO, &wrote(turn(1, 1), 100)));
-        assert!(!inodes.record_reply(&attr(6, 100), false, Some(turn(1, 6))));
-        assert!(!inodes.record_reply(&attr(5, 100), false, Some(turn(1, 6))));
-        inodes.committed(INO, turn(1, 9));
-        inodes.closed(INO);
-        assert_eq!(open(&inodes, version(9, 100), false), advice(true, false));
-    }
-
-    #[test]
-    fn an_open_during_a_background_commit_keeps_the_pages() {
-        let inodes = Inodes::default();
-        open(&inodes, version(1, 0), true);
-        inodes.wrote(INO, &wrote(turn(1, 1), 100));
-        // Under a delegation, attributes show the new version as soon as the commit is queued.
-        let during = inodes.opened(INO, version(5, 100), false, Some(turn(1, 1)));
-        assert!(during.keep_cache);
-        inodes.committed(INO, turn(1, 5));
-        assert!(open(&inodes, version(5, 100), false).keep_cache);
-        let later = inodes.opened(INO, version(7, 100), false, Some(turn(7, 7)));
-        assert!(!later.keep_cache, "another mount wrote in between");
-    }
-
-    #[test]
-    fn change_between_lease_periods_drops_pages() {
-        let inodes = Inodes::default();
-        open(&inodes, version(1, 10), false);
-        assert!(inodes.wrote(INO, &wrote(turn(2, 2), 30)));
-        inodes.committed(INO, turn(2, 3));
-        assert_eq!(open(&inodes, version(3, 30), false), advice(false, true));
-        // The next lease starts from this mount's version, and the one after it from another mount's.
-        assert!(!inodes.wrote(INO, &wrote(turn(3, 3), 40)));
-        inodes.committed(INO, turn(3, 4));
-        assert!(inodes.wrote(INO, &wrote(turn(5, 5), 60)));
-    }
-
-    #[test]
-    fn change_after_lease_period_counts_as_remote() {
-        let inodes = Inodes::default();
-        open(&inodes, version(1, 0), true);
-        inodes.wrote(INO, &wrote(turn(1, 1), 10));
-        inodes.committed(INO, turn(1, 2));
-        assert!(inodes.record_reply(&attr(3, 20), false, None));
-        open(&inodes, version(3, 20), false);
-        assert!(inodes.record_reply(&attr(4, 30), false, Some(turn(4, 4))));
-    }
-
-    #[test]
-    fn attributes_of_another_version_drop_the_pages_of_an_open_file() {
-        let inodes = Inodes::default();
-        inodes.record_reply(&attr(1, 10), true, None);
-        open(&inodes, version(1, 10), false);
-        assert!(inodes.record_reply(&attr(2, 10), false, None));
-        assert!(
-            !inodes.record_reply(&attr(3, 10), false, None),
-            "they are being dropped already"
-        );
-        inodes.closed(INO);
-        open(&inodes, version(3, 10), false);
-        inodes.closed(INO);
-        assert!(
-            !inodes.record_reply(&attr(4, 10), false, None),
-            "nobody has it open: the next open drops them"
-        );
-        assert_eq!(open(&inodes, version(4, 10), false), advice(false, false));
-    }
-
-    #[test]
-    fn page_writes_are_tracked_until_flushed() {
-        let inodes = Inodes::default();
-        inodes.opening(INO);
-        assert_eq!(inodes.unflushed_pages(INO), None);
-        inodes.wrote_pages(INO);
-        assert_eq!(inodes.unflushed_pages(INO), Some(1));
-        // Another one comes while the first is on its way.
-        inodes.wrote_pages(INO);
-        inodes.mark_pages_flushed(INO, 1);
-        assert_eq!(inodes.unflushed_pages(INO), Some(2));
-        inodes.mark_pages_flushed(INO, 2);
-        assert_eq!(inodes.unflushed_pages(INO), None);
-    }
-
-    #[test]
-    fn a_directory_or_pipe_that_is_removed_keeps_its_attributes() {
-        let inodes = Inodes::default();
-        inodes.record_reply(&attr(1, 0), true, None);
-        assert_eq!(inodes.removed(INO), None, "a file has none");
-        for kind in [Kind::Dir, Kind::Fifo] {
-            let used = Attr {
-                kind,
-                nlink: 2,
-                ..attr(1, 64)
-            };
-            inodes.record_reply(&used, true, None);
-            let removed = inodes.removed(INO).unwrap();
-            assert_eq!((removed.kind, removed.nlink, removed.size), (kind, 0, 0));
-        }
-        inodes.forget(INO, 3);
-        assert_eq!(inodes.removed(INO), None);
-    }
-}
+mod tests;

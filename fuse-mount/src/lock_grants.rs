@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 /// A forgotten record causes another revalidation.
 const MAX_RECORDS: usize = 1 << 16;
@@ -18,11 +19,23 @@ pub(crate) enum Scope {
 }
 
 #[derive(Default)]
-pub(crate) struct LockGrants(Mutex<HashSet<(u64, Scope)>>);
+pub(crate) struct LockGrants {
+    done: Mutex<HashSet<(u64, Scope)>>,
+    names: Mutex<Option<Instant>>,
+}
 
 impl LockGrants {
     fn lock(&self) -> MutexGuard<'_, HashSet<(u64, Scope)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.done.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// When the last completed revalidation of names began.
+    pub(crate) fn names_revalidated(&self) -> Option<Instant> {
+        *self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_names_revalidated(&self, began: Instant) {
+        *self.names.lock().unwrap_or_else(PoisonError::into_inner) = Some(began);
     }
 
     pub(crate) fn is_revalidated(&self, grant: u64, scope: Scope) -> bool {

@@ -140,9 +140,12 @@ impl Mount {
                 "delegate=all has no effect together with sync or dirsync, or with a user or guest certificate"
             );
         }
-        client.see_mappings(Box::new(crate::procfs::has_mapped));
         let mut state = State::new(client, runtime, options.attr_timeout, options.sync);
         state.delegates_all = flags.delegates_all;
+        let inodes = state.inodes.clone();
+        let is_mapped =
+            move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
+        state.client.see_mappings(Box::new(is_mapped));
         let state = Arc::new(state);
         let kernel = FuseHandler {
             state: state.clone(),

@@ -12,6 +12,8 @@ use crate::inodes::Inodes;
 use boomfs_client::Ino;
 use fuser::{INodeNo, Notifier};
 use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -92,13 +94,18 @@ impl Notify {
         tokio::task::spawn_blocking(extend).await.unwrap_or(true)
     }
 
-    /// Invalidates all cached directory entries. Before Linux 6.17 this fails, and they stay until their timeout.
-    pub(crate) fn forget_names(&self) {
-        if let Some(notifier) = self.notifier.get()
-            && let Err(error) = notifier.inc_epoch()
-        {
-            tracing::debug!(%error, "cannot invalidate the kernel's dentry cache");
-        }
+    /// Makes the kernel look a name up before its next use, and returns whether it will. Before Linux 6.2, a name can
+    /// only be invalidated, so it must have changed. The calling request must not hold the directory's inode lock.
+    pub(crate) async fn expire_name(&self, dir: Ino, name: &[u8], has_changed: bool) -> bool {
+        let Some(notifier) = self.notifier.get().cloned() else {
+            return false;
+        };
+        let (dir, name) = (INodeNo(dir.0), OsStr::from_bytes(name).to_owned());
+        let expire = move || {
+            notifier.expire_entry(dir, &name).is_ok()
+                || has_changed && notifier.inval_entry(dir, &name).is_ok()
+        };
+        tokio::task::spawn_blocking(expire).await.unwrap_or(false)
     }
 
     /// Invalidates attributes and pages before returning. The calling request must not have any pages locked.

@@ -8,6 +8,7 @@ mod files;
 mod final_lookups;
 mod growth;
 mod listing;
+mod locked_names;
 pub(crate) mod locks;
 mod names;
 mod read;

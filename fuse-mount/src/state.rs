@@ -7,7 +7,7 @@
 use crate::convert;
 use crate::counters::Counters;
 use crate::deferred::DeferredFlushes;
-use crate::dentries::Dentries;
+use crate::dentries::{Dentries, Entry};
 use crate::dirs::{Listings, OpenDir};
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
@@ -186,13 +186,31 @@ impl State {
     }
 
     /// As [`State::present`], for a name that this mount has just created.
-    pub(crate) fn present_entry(&self, at: &At, attr: Attr) -> FileAttr {
-        if let Some(name) = at.path.first() {
-            self.dentries.record_reply(at.base, name, Some(attr.ino));
-        }
+    pub(crate) fn present_entry(&self, at: &At, attr: Attr, asked: Instant) -> FileAttr {
         let shown = self.present(attr, true);
-        self.inodes.placed(&shown, at.base);
+        self.record_entry(at.base, name_of(at), &shown, asked);
         shown
+    }
+
+    /// Records a name that is given to the kernel. Returns the other inode that it led to before, if any.
+    pub(crate) fn record_entry(
+        &self,
+        dir: Ino,
+        name: &[u8],
+        attr: &FileAttr,
+        fetched: Instant,
+    ) -> Option<Ino> {
+        self.inodes.placed(attr, dir, name);
+        self.dentries
+            .record_reply(dir, name, Some(Entry::of(attr, fetched)))
+    }
+
+    /// How long the kernel may cache the name that was just recorded, if it may cache the attributes for `ttl`.
+    pub(crate) fn entry_ttl(&self, attr: &FileAttr, ttl: Duration) -> Duration {
+        match convert::is_checked_later(attr) && self.dentries.may_cache(Ino(attr.ino.0)) {
+            true => ttl,
+            false => Duration::ZERO,
+        }
     }
 
     /// As [`State::present`], for a lookup of attributes that were requested earlier. Returns their remaining timeout.

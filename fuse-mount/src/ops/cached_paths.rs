@@ -47,6 +47,10 @@ impl Delegated<'_> {
 
 impl State {
     pub(super) fn cached_paths(&self, ino: Ino) -> CachedPaths {
+        if let Some(dir) = self.dentries.contended_in(ino) {
+            let expected = self.cached_paths(dir).expected;
+            return CachedPaths { ino, expected };
+        }
         let delegated = Delegated::new(&self.client);
         let paths = self.undelegated_paths(&delegated, ino);
         let own = delegated.has(ino).then_some(ino);

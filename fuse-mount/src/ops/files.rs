@@ -11,7 +11,7 @@ use crate::inode_update::InodeUpdate;
 use crate::inodes::Version;
 use crate::procfs;
 use crate::requests::Ticket;
-use crate::state::{State, failed, failed_inode};
+use crate::state::{State, failed, failed_inode, name_of};
 use boomfs_client::{
     At, Attr, Caller, Client, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,
     LeasePeriod, Mode, Seek, WriteOutcome, errno,
@@ -216,10 +216,9 @@ impl State {
             // Another mount just created an entry of another type. The kernel repeats the lookup.
             return Err(Errno::ESTALE);
         }
-        if let Some(name) = at.path.first() {
-            self.dentries.record_reply(at.base, name, Some(attr.ino));
-        }
-        self.open_created(&caller, attr, opened).await
+        let made = self.open_created(&caller, attr, opened).await?;
+        self.record_entry(at.base, name_of(&at), &made.0, ticket.arrived);
+        Ok(made)
     }
 
     /// Creates and opens an unnamed file (`O_TMPFILE`).

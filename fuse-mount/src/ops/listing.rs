@@ -4,7 +4,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::convert::{entry_ttl, file_attr, file_type};
+use crate::convert::{file_attr, file_type};
 use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
 };
@@ -299,13 +299,11 @@ impl State {
             true => (self.present_ignored(row.attr.clone()), Duration::ZERO),
             false => self.present_fetched(row.attr.clone(), fetched),
         };
-        self.dentries
-            .record_reply(dir, row.name.as_bytes(), Some(row.attr.ino));
-        self.inodes.placed(&attr, dir);
+        self.record_entry(dir, row.name.as_bytes(), &attr, fetched);
         let ttl = if is_outdated {
             Duration::ZERO
         } else {
-            entry_ttl(&attr, ttl)
+            self.entry_ttl(&attr, ttl)
         };
         (attr, ttl)
     }
@@ -321,7 +319,7 @@ impl State {
     /// Undoes the lookup count of a row that did not fit in the reply.
     pub(crate) fn take_back_row(&self, row: &Row<'_>) {
         if !row.dot {
-            self.inodes.forget(row.attr.ino, 1);
+            self.forget(row.attr.ino, 1);
         }
     }
 }

@@ -113,7 +113,7 @@ impl State {
     }
 
     /// Makes the previous lock holder's changes visible, including those to related files such as a database's journal.
-    /// Invalidates all directory entries and revalidates every file that the process has open.
+    /// Revalidates the cached names and every file that the process has open.
     /// `granted` is present if the NameNode has granted this request.
     async fn revalidate_after_lock(&self, file: &OpenFile, pid: u32, granted: Option<Attr>) {
         let (ino, grants) = (file.ino, &self.lock_grants);
@@ -124,7 +124,7 @@ impl State {
                 None => self.client.getattr(&Caller::CHECKED, ino).await,
             };
             self.changed();
-            self.notify.forget_names();
+            Box::pin(self.revalidate_names()).await;
             if let Ok(attr) = attr {
                 self.publish_growth(file, &attr).await;
                 self.drop_old(attr).await;

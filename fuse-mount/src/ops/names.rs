@@ -22,21 +22,31 @@ impl State {
         at: At,
     ) -> Result<(FileAttr, Duration), Errno> {
         let name = name_of(&at);
-        let mut result = self.find(ticket, &at, name).await;
-        let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
-        let mut kept = found;
-        if let Ok((attr, ttl)) = &mut result
-            && !matches!(name, b"." | b"..")
+        let (mut result, fetched) = match self.take_prefetched(ticket.thread, at.base, name) {
+            Some((attr, fetched)) => (Ok(self.present_fetched(attr, fetched)), fetched),
+            None => (self.find(ticket, &at, name).await, ticket.arrived),
+        };
+        // The kernel invalidates a name whose lookup fails, which unmounts what is mounted below it. The call still
+        // fails when it needs the directory's attributes.
+        if matches!(result, Err(Errno::ETIMEDOUT | Errno::EBUSY))
+            && let Some(known) = self.inodes.known_directory(at.base, name)
         {
-            if self.needs_substitute(ticket.thread, &at, attr).await {
-                attr.ino.0 = self.substitutes.issue(Ino(attr.ino.0)).0;
-                (*ttl, kept) = (Duration::ZERO, None);
-            } else {
-                self.inodes.placed(attr, at.base);
-            }
+            self.inodes.count_lookup(known.ino);
+            result = Ok((file_attr(&known), Duration::ZERO));
         }
-        let displaced = match result {
-            Ok(_) | Err(Errno::ENOENT) => self.dentries.record_reply(at.base, name, kept),
+        let found = result.as_ref().ok().map(|(attr, _)| Ino(attr.ino.0));
+        let displaced = match &mut result {
+            _ if matches!(name, b"." | b"..") => None,
+            Ok((attr, ttl)) => {
+                if self.needs_substitute(ticket.thread, &at, attr).await {
+                    attr.ino.0 = self.substitutes.issue(Ino(attr.ino.0)).0;
+                    *ttl = Duration::ZERO;
+                    self.dentries.record_reply(at.base, name, None)
+                } else {
+                    self.record_entry(at.base, name, attr, fetched)
+                }
+            }
+            Err(Errno::ENOENT) => self.dentries.record_reply(at.base, name, None),
             Err(_) => None,
         };
         self.retries.looked_up(ticket.thread, found, displaced);
@@ -70,9 +80,6 @@ impl State {
             b"." => self.lookup_self(at.base).await?,
             b".." => self.lookup_parent(at).await?,
             _ => {
-                if let Some((attr, fetched)) = self.take_prefetched(ticket.thread, at.base, name) {
-                    return Ok(self.present_fetched(attr, fetched));
-                }
                 let attr = match self.find_entry(ticket, at).await? {
                     Found::Entry(attr) => attr,
                     Found::InReplacement(attr) => {
@@ -116,7 +123,19 @@ impl State {
     }
 
     pub(crate) fn forget(&self, id: Ino, lookups: u64) {
-        self.inodes.forget(self.substitutes.release(id), lookups);
+        let ino = self.substitutes.release(id);
+        if self.inodes.forget(ino, lookups) {
+            self.client.note_close(ino);
+        }
+    }
+
+    /// Keeps a file that loses its last name, because a bind mount or an `O_PATH` descriptor can still open it (S17).
+    /// Without one, the kernel forgets the file at once.
+    fn keep_unlinked(&self, ino: Ino) {
+        self.client.note_open(ino);
+        if !self.inodes.keep_unlinked(ino) {
+            self.client.note_close(ino);
+        }
     }
 
     /// Undoes the lookup count of an abandoned request.
@@ -135,7 +154,11 @@ impl State {
         let change = |client: Client| async move { client.mkdir(caller, at, mode).await };
         let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(at, made.map_err(|error| failed("mkdir", &error))?))
+        Ok(self.present_entry(
+            at,
+            made.map_err(|error| failed("mkdir", &error))?,
+            ticket.arrived,
+        ))
     }
 
     pub(crate) async fn mknod(
@@ -158,7 +181,11 @@ impl State {
         let change = |client: Client| async move { client.create(caller, at, what.clone()).await };
         let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(at, made.map_err(|error| failed("mknod", &error))?))
+        Ok(self.present_entry(
+            at,
+            made.map_err(|error| failed("mknod", &error))?,
+            ticket.arrived,
+        ))
     }
 
     pub(crate) async fn symlink(
@@ -172,7 +199,11 @@ impl State {
         let change = |client: Client| async move { client.symlink(caller, at, target).await };
         let made = self.change_entries(ticket, change).await?;
         self.changed();
-        Ok(self.present_entry(at, made.map_err(|error| failed("symlink", &error))?))
+        Ok(self.present_entry(
+            at,
+            made.map_err(|error| failed("symlink", &error))?,
+            ticket.arrived,
+        ))
     }
 
     pub(crate) async fn readlink(&self, ino: Ino) -> Result<OsString, Errno> {
@@ -197,7 +228,7 @@ impl State {
         self.changed();
         let attr = made.map_err(|error| failed("link", &error))?;
         let update = self.hide_padding(&attr).await;
-        let shown = self.present_entry(at, attr);
+        let shown = self.present_entry(at, attr, ticket.arrived);
         update.changed(None, ticket.thread);
         Ok(shown)
     }
@@ -216,6 +247,15 @@ impl State {
             .map(|attr| [Touched::name(at), Touched::Inode(attr.ino)]);
         self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
         let attr = done.map_err(|error| failed("unlink", &error))?;
+        // The kernel has not dropped the file's name if it had cached another file there.
+        if attr.nlink == 0
+            && self
+                .dentries
+                .target(at)
+                .is_none_or(|cached| cached == attr.ino)
+        {
+            self.keep_unlinked(attr.ino);
+        }
         self.dentries.removed(at);
         let update = InodeUpdate::begin(&self.inodes, attr.ino).await;
         update.changed(None, ticket.thread);
@@ -263,16 +303,21 @@ impl State {
         let moved = done.map_err(|error| failed("rename", &error))?;
         // The kernel moves the entries that it has cached, which may be outdated.
         let (source, mut target) = (self.dentries.target(from), self.dentries.target(to));
+        if let Some(replaced) = target.filter(|target| !exchange && *target != moved.ino) {
+            self.keep_unlinked(replaced);
+        }
         self.dentries.renamed(from, to, exchange);
         let source = source.unwrap_or(moved.ino);
-        self.inodes.moved(source, Some(from.base), to.base);
-        if exchange && from.base != to.base {
-            if target.is_none() {
+        self.inodes
+            .moved(source, Some(from.base), to.base, name_of(to));
+        if exchange {
+            if target.is_none() && from.base != to.base {
                 let found = Box::pin(self.client.lookup(&Caller::CHECKED, from, false)).await;
                 target = found.ok().map(|attr| attr.ino);
             }
             if let Some(target) = target {
-                self.inodes.moved(target, Some(to.base), from.base);
+                self.inodes
+                    .moved(target, Some(to.base), from.base, name_of(from));
             }
         }
         Ok(())

@@ -183,9 +183,12 @@ impl State {
         }
         let attr = self.client.getattr(&Caller::CHECKED, ino).await;
         let attr = attr.map_err(|error| failed_inode("open", &error))?;
-        let is_found = ticket.retry.get().is_some_and(|retry| retry.has_found(ino));
-        // Only another open keeps an unlinked file alive.
-        if attr.nlink == 0 && !is_found && self.inodes.opens(ino) <= 1 {
+        let is_found = || {
+            ticket.retry.get().is_some_and(|retry| retry.has_found(ino))
+                || self.dentries.contended_in(ino).is_some()
+        };
+        let is_alive = || self.inodes.opens(ino) > 1 || self.inodes.is_kept(ino);
+        if attr.nlink == 0 && !is_found() && !is_alive() {
             return Err(Errno::ESTALE);
         }
         Ok(attr)
