@@ -124,10 +124,10 @@ macro_rules! answer {
                 $work.await
             });
             match $ticket.run(work.as_mut()).await {
-                Some(Ok($value)) => $done,
-                Some(Err(error)) => $reply.error($state.conclude(&$ticket, error).await),
-                None => {
-                    $reply.error(Errno::EINTR);
+                Ok(Ok($value)) => $done,
+                Ok(Err(error)) => $reply.error($state.conclude(&$ticket, error).await),
+                Err(abandoned) => {
+                    $reply.error(abandoned);
                     let _result = procfs::after_reply(work).await;
                     $ticket.outdated().for_each(|ino| $state.distrust_pages(ino));
                     $(if let Ok($unused) = _result {

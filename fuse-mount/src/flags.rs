@@ -1,7 +1,8 @@
-//! The filesystem-independent options of mount(8), and `delegate`.
+//! The filesystem-independent options of mount(8), and those that change the guarantees of a mount.
 
 use fuser::MountOption;
 use rustix::mount::MountFlags;
+use std::time::Duration;
 
 /// The option that sets a flag, the option that clears it, and the flag.
 const NAMES: [(&str, &str, MountFlags); 12] = [
@@ -35,6 +36,7 @@ pub struct Flags {
     pub(crate) labels: Vec<String>,
     /// Request delegations of existing directories too.
     pub(crate) delegates_all: bool,
+    is_hard: bool,
 }
 
 impl Default for Flags {
@@ -50,6 +52,7 @@ impl Flags {
             set,
             labels: Vec::new(),
             delegates_all: false,
+            is_hard: false,
         }
     }
 
@@ -57,6 +60,10 @@ impl Flags {
     pub fn add(&mut self, option: &str) -> bool {
         if let Some(which @ ("new" | "all")) = option.strip_prefix("delegate=") {
             self.delegates_all = which == "all";
+            return true;
+        }
+        if let "hard" | "soft" = option {
+            self.is_hard = option == "hard";
             return true;
         }
         if LABELS.iter().any(|label| option.starts_with(label)) {
@@ -76,6 +83,11 @@ impl Flags {
         self.named |= flag;
         self.set.set(flag, option == on);
         true
+    }
+
+    /// The time limit for the mount's client: `soft`, or none with the option `hard`.
+    pub fn deadline(&self, soft: Duration) -> Duration {
+        if self.is_hard { Duration::MAX } else { soft }
     }
 
     /// The flags for mount(2) that result from these changes.

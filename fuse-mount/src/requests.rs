@@ -17,7 +17,7 @@ use crate::counters::Call;
 use crate::procfs;
 use crate::retries::{Retry, Subject};
 use boomfs_client::Ino;
-use fuser::{INodeNo, Request, RequestId};
+use fuser::{Errno, INodeNo, Request, RequestId};
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -28,6 +28,8 @@ use tokio::sync::SetOnce;
 const GRACE: Duration = Duration::from_secs(1);
 /// The same for a caller outside the mount's pid namespace, whose signal may not be fatal.
 const UNSEEN_GRACE: Duration = Duration::from_secs(3);
+/// On a hard mount, the time limit of such a caller's other calls, once it may have been killed.
+const UNSEEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks for a fatal signal; the kernel does not report a second signal.
 const RECHECK: Duration = Duration::from_millis(200);
 /// Number of killed threads to remember. Each gets the grace period once, however many files it closes.
@@ -43,8 +45,11 @@ enum Resource {
 }
 
 /// The requests of a mount that did not complete immediately.
-#[derive(Default)]
-pub(crate) struct Requests(Mutex<Table>);
+pub(crate) struct Requests {
+    table: Mutex<Table>,
+    /// Operations have no time limit.
+    is_hard: bool,
+}
 
 #[derive(Default)]
 struct Table {
@@ -56,8 +61,13 @@ struct Table {
 }
 
 impl Requests {
+    pub(crate) fn new(is_hard: bool) -> Requests {
+        let table = Mutex::default();
+        Requests { table, is_hard }
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a request on an inode; for an operation on a name, that is the directory.
@@ -204,20 +214,20 @@ impl Ticket {
         self.interrupt.get_or_init(register)
     }
 
-    /// Runs the operation. `None` means that the request is abandoned: reply EINTR, finish `work`, and then drop the
-    /// ticket.
+    /// Runs the operation. An error means that the request is abandoned: reply with it, finish `work`, and then drop
+    /// the ticket.
     pub(crate) async fn run<T>(
         &self,
         work: Pin<&mut (dyn Future<Output = T> + Send + '_)>,
-    ) -> Option<T> {
+    ) -> Result<T, Errno> {
         tokio::select! {
             biased;
-            result = work => Some(result),
-            () = self.abandon_if_killed() => None,
+            result = work => Ok(result),
+            errno = self.abandon_if_killed() => Err(errno),
         }
     }
 
-    async fn abandon_if_killed(&self) {
+    async fn abandon_if_killed(&self) -> Errno {
         // A dying thread has already taken its signal when it closes its files, so no interrupt comes for that either.
         let is_silent = self.direct || self.call == Call::Flush;
         let interrupt = self.interrupt_event();
@@ -233,13 +243,19 @@ impl Ticket {
             interrupt.initialized() && self.may_fail_spuriously() && since.elapsed() >= UNSEEN_GRACE
         };
         let is_dying = procfs::is_dying(self.thread).await;
-        while !is_dying
-            && !procfs::is_being_killed(self.thread)
-                .await
-                .unwrap_or_else(unseen)
-        {
+        let errno = loop {
+            let is_killed = match is_dying {
+                true => Some(true),
+                false => procfs::is_being_killed(self.thread).await,
+            };
+            if is_killed.unwrap_or_else(unseen) {
+                break Errno::EINTR;
+            }
+            if is_killed.is_none() && self.requests.is_hard && since.elapsed() >= UNSEEN_TIMEOUT {
+                break Errno::ETIMEDOUT;
+            }
             tokio::time::sleep(RECHECK).await;
-        }
+        };
         let completion = self.completion.get_or_init(Event::default);
         let mut table = self.requests.table();
         for resource in self.changes() {
@@ -253,6 +269,7 @@ impl Ticket {
             table.killed.push_front(self.thread);
             table.killed.truncate(KILLED);
         }
+        errno
     }
 
     /// Whether EINTR is safe for a caller that survives. It might repeat a change, and a failed read of a mapped page

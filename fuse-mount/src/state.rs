@@ -75,6 +75,7 @@ impl State {
         let inodes = Arc::<Inodes>::default();
         // The kernel references the root without having looked it up.
         inodes.count_lookup(Ino::ROOT);
+        let requests = Arc::new(Requests::new(client.io().1 == Duration::MAX));
         State {
             client,
             runtime,
@@ -95,7 +96,7 @@ impl State {
             conditions_refused: std::sync::Mutex::default(),
             lock_grants: LockGrants::default(),
             unreleased: Unreleased::default(),
-            requests: Arc::default(),
+            requests,
             retries: Retries::default(),
             parents: Mutex::default(),
             notify: Notify::new(inodes),

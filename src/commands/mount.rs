@@ -111,14 +111,17 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
         *token = token::from_environment()?.filter(|token| !token.is_for_node());
     }
     let io = credentials::client_io(&args.cluster).await?;
-    let client =
-        connection::connect_as(io.clone(), &args.cluster, &purpose, args.clear_data).await?;
+    let flags = mountpoint::flags(&args.options);
+    let cluster = ClusterOptions {
+        timeout: flags.deadline(args.cluster.timeout),
+        ..args.cluster.clone()
+    };
+    let client = connection::connect_as(io.clone(), &cluster, &purpose, args.clear_data).await?;
     credentials::spawn_renewal(
         &io,
         credentials::user_files(&args.cluster)?,
         client.namenodes_source(),
     );
-    let flags = mountpoint::flags(&args.options);
     let mount = Mount::with_flags(client.clone(), &path, options, &flags)?;
     let starting = async {
         mountpoint::probe(&path).await?;
@@ -147,7 +150,9 @@ async fn serve(args: &mut Args) -> anyhow::Result<()> {
         }
         () = mount.wait() => Ok(()),
     };
-    connection::close(&client, outcome.map_err(Into::into)).await
+    let closed = mountpoint::close(&client).await;
+    outcome?;
+    closed
 }
 
 /// Detaches the background process. This must follow the mount: until then, autofs blocks every process group except

@@ -318,7 +318,12 @@ async fn start(
         clear_data: true,
         ..Config::new(namenodes, name)
     };
-    let client = Client::connect(admin_io.clone(), config.clone()).await?;
+    let flags = mountpoint::flags(&args.options);
+    let for_mount = Config {
+        deadline: flags.deadline(config.deadline),
+        ..config.clone()
+    };
+    let client = Client::connect(admin_io.clone(), for_mount).await?;
     running.client = Some(client.clone());
     group::add_members(io, &client, &running.namenodes).await?;
     claim_root_directory(&client).await?;
@@ -341,7 +346,6 @@ async fn start(
         running.observer = Some(start_observer(&issuer, config.namenodes.clone()).await?);
     }
     let hdfs = start_gateway(admin_io, args, config, running).await?;
-    let flags = mountpoint::flags(&args.options);
     running.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
     mountpoint::probe(path).await?;
     let default = (!args.no_http).then_some(CONSOLE);

@@ -3,13 +3,14 @@
 use crate::errors::usage;
 use crate::log::note;
 use anyhow::Context;
+use boomfs_client::Client;
 use boomfs_fuse_mount::{Flags, Options};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `-o`, for error messages.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
 const FOR_OTHERS: [&str; 16] = [
@@ -37,6 +38,9 @@ const REMOUNT: &str = "remount";
 
 /// Timeout of the first access to a new mount.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a hard mount waits for the cluster after it was unmounted.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the mount point, clears a dead mount from it, and creates it if only its last component is missing.
 pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
@@ -77,6 +81,18 @@ pub async fn probe(path: &Path) -> anyhow::Result<()> {
             PROBE_TIMEOUT.as_secs()
         ),
     }
+}
+
+/// Closes the client of a mount that has ended. Even that of a hard mount gives up, so that the process exits.
+pub async fn close(client: &Client) -> anyhow::Result<()> {
+    let limit = match client.io().1 {
+        Duration::MAX => CLOSE_TIMEOUT,
+        _ => Duration::MAX,
+    };
+    let closed = tokio::time::timeout(limit, client.close()).await;
+    Ok(closed.ok().context(
+        "cannot close the session: the cluster does not respond; buffered writes may be lost",
+    )??)
 }
 
 /// Splits the arguments of `-o` at commas, except after a backslash or between double quotes.

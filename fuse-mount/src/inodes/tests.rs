@@ -1,4 +1,3 @@
-
 use super::*;
 
 const INO: Ino = Ino(9);
