@@ -231,7 +231,7 @@ pub const PIECE_OVERHEAD: usize = 96;
 /// How long `fdatasync` defers a commit that changes only the mtime.
 pub const MTIME_DELAY: Duration = Duration::from_millis(100);
 /// Dirty data is written back at this age.
-pub const DIRTY_AGE: Duration = Duration::from_secs(5);
+pub const DIRTY_AGE: Duration = Duration::from_secs(1);
 /// Maximum number of open pipelines per writer. Reopening one costs two commands.
 pub const PIPELINES: usize = 16;
 /// The smallest share of [`PIPELINES_TOTAL`] that a writer gets.

@@ -13,10 +13,10 @@ use boomfs_client::{Ino, Mode, SetAttr};
 use bytes::Bytes;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags,
-    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite,
-    ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    Generation, INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+    Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use rustix::fs::XattrFlags;
 use std::ffi::OsStr;
@@ -28,34 +28,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// Maximum bytes per write request, equal to the kernel's own limit.
-const MAX_WRITE: u32 = 1 << 20;
-/// Maximum outstanding background requests, such as readahead.
-const MAX_BACKGROUND: u16 = 64;
 /// Inode numbers are never reused, so the generation is constant.
 const GENERATION: Generation = Generation(0);
-
-/// The kernel features to request.
-///
-/// The writeback cache is omitted because the kernel would own sizes and times. AUTO_INVAL_DATA is omitted because it
-/// drops pages that this mount wrote; versions are compared at open instead.
-///
-/// POSIX_ACL needs DONT_MASK, since a default ACL replaces the umask. HANDLE_KILLPRIV_V2 makes the mount clear set-id
-/// bits and capabilities, which saves a getxattr request before every write.
-const INIT_FLAGS: [InitFlags; 12] = [
-    InitFlags::FUSE_EXPORT_SUPPORT,
-    InitFlags::FUSE_ATOMIC_O_TRUNC,
-    InitFlags::FUSE_ASYNC_DIO,
-    InitFlags::FUSE_PARALLEL_DIROPS,
-    InitFlags::FUSE_DO_READDIRPLUS,
-    InitFlags::FUSE_READDIRPLUS_AUTO,
-    InitFlags::FUSE_CACHE_SYMLINKS,
-    InitFlags::FUSE_POSIX_LOCKS,
-    InitFlags::FUSE_FLOCK_LOCKS,
-    InitFlags::FUSE_POSIX_ACL,
-    InitFlags::FUSE_DONT_MASK,
-    InitFlags::FUSE_HANDLE_KILLPRIV_V2,
-];
 
 /// Replies with the value, or with its length if `size` is 0.
 fn reply_xattr(reply: ReplyXattr, value: &[u8], size: u32) {
@@ -157,12 +131,7 @@ fn ino(number: INodeNo) -> Ino {
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        for flag in INIT_FLAGS {
-            // All of these are optional on older kernels.
-            let _ = config.add_capabilities(flag);
-        }
-        let _ = config.set_max_write(MAX_WRITE);
-        let _ = config.set_max_background(MAX_BACKGROUND);
+        crate::features::request(config);
         Ok(())
     }
 
@@ -504,7 +473,7 @@ impl Filesystem for FuseHandler {
     ) {
         let state = self.state.clone();
         let ticket = self.begin(Call::Release, request, number);
-        // The kernel holds back further releases and readahead while [`MAX_BACKGROUND`] requests are unanswered. The
+        // The kernel holds back further releases and readahead while too many requests are unanswered. The
         // client limits background closes itself.
         let mut reply = Some(reply);
         let is_deferred = |_: &mut _| self.file(handle).is_ok_and(|f| f.has_deferred_flush());
@@ -589,6 +558,11 @@ impl Filesystem for FuseHandler {
     ) {
         let ticket = self.begin(Call::Fsyncdir, request, number);
         answer!(self, ticket, reply, |state| state.fsync_names(), () => reply.ok());
+    }
+
+    fn syncfs(&self, request: &Request, number: INodeNo, reply: ReplyEmpty) {
+        let ticket = self.begin(Call::Fsyncdir, request, number);
+        answer!(self, ticket, reply, |state| state.syncfs(), () => reply.ok());
     }
 
     fn statfs(&self, request: &Request, number: INodeNo, reply: ReplyStatfs) {

@@ -37,6 +37,8 @@ pub struct Flags {
     /// Request delegations of existing directories too.
     pub(crate) delegates_all: bool,
     is_hard: bool,
+    /// Mount in such a way that the kernel forwards syncfs(2).
+    pub(crate) syncfs: bool,
 }
 
 impl Default for Flags {
@@ -53,6 +55,7 @@ impl Flags {
             labels: Vec::new(),
             delegates_all: false,
             is_hard: false,
+            syncfs: false,
         }
     }
 
@@ -64,6 +67,10 @@ impl Flags {
         }
         if let "hard" | "soft" = option {
             self.is_hard = option == "hard";
+            return true;
+        }
+        if option == "syncfs" {
+            self.syncfs = true;
             return true;
         }
         if LABELS.iter().any(|label| option.starts_with(label)) {

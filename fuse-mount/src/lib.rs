@@ -18,6 +18,7 @@ mod dentries;
 mod dirs;
 mod eager;
 mod error;
+mod features;
 mod filesystem;
 mod flags;
 mod flush;
@@ -40,6 +41,7 @@ mod scans;
 mod state;
 mod stats;
 mod substitutes;
+mod syncfs;
 mod system_call;
 mod unreleased;
 

@@ -7,8 +7,9 @@
 use crate::Error;
 use crate::filesystem::FuseHandler;
 use crate::flags::{self, Flags};
-use crate::preflight::{self, FSTYPE, detach, is_root};
+use crate::preflight::{self, BLOCK_FSTYPE, FSTYPE, detach, is_root};
 use crate::state::State;
+use crate::syncfs::{self, LoopDevice};
 use crate::{flush, mountinfo};
 use boomfs_client::Client;
 use boomfs_io::watch;
@@ -21,6 +22,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -154,7 +156,8 @@ impl Mount {
         let entry = mountinfo::mounted_at(&path).ok().flatten();
         let device = entry.map(|entry| entry.device);
         if let Some(device) = &device {
-            raise_readahead(device, options.readahead_kb);
+            let suffix = if flags.syncfs { "-fuseblk" } else { "" };
+            raise_readahead(&format!("{device}{suffix}"), options.readahead_kb);
         }
         let (sender, ended) = watch::channel(false);
         let mount = Mount {
@@ -169,6 +172,15 @@ impl Mount {
             .connect(session.notifier())
             .and_then(|()| mount.watch_end(session, sender));
         started.map_err(|why| refused(&mount.path, why))?;
+        if flags.syncfs && !options.read_only {
+            let was_received = || mount.state.receives_syncfs.load(Ordering::Relaxed);
+            if let Err(why) =
+                tokio::task::block_in_place(|| syncfs::verify(&mount.path, was_received))
+            {
+                let _ = detach(&mount.path, UnmountFlags::DETACH);
+                return Err(refused(&mount.path, why));
+            }
+        }
         Ok(mount)
     }
 
@@ -307,6 +319,9 @@ fn attach(
         SessionACL::Owner
     };
     if !is_root() {
+        if flags.syncfs {
+            return Err(syncfs::unsupported("only root can mount a block device"));
+        }
         config.mount_options = helper_options(options);
         config.mount_options.extend(flags.for_fusermount());
         return Session::new(kernel, path, &config)?.spawn();
@@ -321,10 +336,15 @@ fn attach(
         options.allow_other,
     );
     let data = CString::new([&[data], flags.labels.as_slice()].concat().join(","))?;
+    let block_device = flags.syncfs.then(LoopDevice::new).transpose()?;
+    let (source, fstype) = match &block_device {
+        Some(LoopDevice(device)) => (device, BLOCK_FSTYPE),
+        None => (&options.fs_name, FSTYPE),
+    };
     rustix::mount::mount(
-        options.fs_name.as_str(),
+        source.as_str(),
         path,
-        FSTYPE,
+        fstype,
         flags.apply(mount_flags(options)),
         Some(data.as_c_str()),
     )?;
@@ -398,6 +418,7 @@ fn refused(path: &Path, why: io::Error) -> Error {
         io::ErrorKind::PermissionDenied => {
             "-o allow_other requires the line user_allow_other in /etc/fuse.conf; add the line or omit the option"
         }
+        io::ErrorKind::Unsupported => "omit the option, and use fsync or -o sync instead",
         _ if !is_root() => {
             "fusermount3 must be setuid root, and you must have write access to the mount point"
         }
@@ -532,7 +553,7 @@ fn check_boomfs_mount(
     let Some(entry) = mountinfo::mounted_at(&path).map_err(&fail)? else {
         return Err(Error::NotMounted(mountpoint.to_path_buf()));
     };
-    if entry.fstype != FSTYPE {
+    if ![FSTYPE, BLOCK_FSTYPE].contains(&entry.fstype.as_str()) {
         return Err(Error::NotOurs {
             path: mountpoint.to_path_buf(),
             fstype: entry.fstype,

@@ -14,6 +14,8 @@ use std::process::{Command, Stdio};
 
 /// Type of our mounts in `/proc/self/mountinfo`.
 pub(crate) const FSTYPE: &str = "fuse.boomfs";
+/// The type with the option `syncfs`.
+pub(crate) const BLOCK_FSTYPE: &str = "fuseblk.boomfs";
 
 /// Validates a mount point, removes any stale FUSE mount from it, and returns its canonical path.
 ///

@@ -65,6 +65,8 @@ pub(crate) struct State {
     pub running: Arc<Counters>,
     /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
+    /// The kernel has forwarded a syncfs(2).
+    pub receives_syncfs: AtomicBool,
     changes: AtomicU64,
     flushed: AtomicU64,
     ended: AtomicBool,
@@ -102,6 +104,7 @@ impl State {
             notify: Notify::new(inodes),
             running: Arc::default(),
             closing: Mutex::default(),
+            receives_syncfs: AtomicBool::new(false),
             changes: AtomicU64::new(0),
             flushed: AtomicU64::new(0),
             ended: AtomicBool::new(false),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `-o`, for error messages.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, syncfs, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
 const FOR_OTHERS: [&str; 16] = [
@@ -159,7 +159,7 @@ fn set(options: &mut Options, word: &str) -> Option<()> {
         }
         Some(("fsname", value)) if !value.is_empty() => options.fs_name = value.replace("\\,", ","),
         // The kernel lists these, and mount(8) passes them back on a remount.
-        Some(("user_id" | "group_id", _)) => {}
+        Some(("user_id" | "group_id" | "blksize", _)) => {}
         None if word == REMOUNT || WITHOUT_EFFECT.contains(&word) => {}
         _ if is_for_others(word) || Flags::default().add(word) => {}
         _ => return None,

@@ -19,6 +19,7 @@ use boomfs_client::{
 use bytes::Bytes;
 use fuser::{Errno, FileAttr, FopenFlags};
 use rustix::fs::FallocateFlags;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
@@ -479,6 +480,15 @@ impl State {
         let result = result.and(self.client.settle_closed().await);
         self.changed();
         result.map_err(|error| failed_inode("fsync", &error))
+    }
+
+    /// Like [`State::fsync`] for every file that this mount has written.
+    pub(crate) async fn syncfs(&self) -> Result<(), Errno> {
+        self.receives_syncfs.store(true, Ordering::Relaxed);
+        let names = self.fsync_names().await;
+        let synced = self.client.sync_all().await;
+        self.changed();
+        names.and(synced.map_err(|error| failed("syncfs", &error)))
     }
 
     /// Performs a server-side copy and returns the bytes copied. EOPNOTSUPP makes the kernel copy instead.
