@@ -90,3 +90,22 @@ fn lock_excludes_other_mounts_until_its_mount_dies() -> Result<()> {
     drop(mine);
     mounts.stop()
 }
+
+/// S33.
+#[test]
+fn a_wal_index_is_locked_whole_before_it_is_mapped() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mounts = Mounts::start(&env, 1, 1)?;
+    for (name, expected) in [("db", Ok(())), ("db-shm", Err(rustix::io::Errno::AGAIN))] {
+        let [here, there] = mounts.files(name);
+        File::create(&here)?;
+        let (mine, theirs) = (open(&here)?, open(&there)?);
+        fcntl_lock(&mine, FlockOperation::NonBlockingLockShared)?;
+        assert_eq!(
+            fcntl_lock(&theirs, FlockOperation::NonBlockingLockShared),
+            expected
+        );
+    }
+    mounts.stop()
+}

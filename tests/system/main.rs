@@ -12,6 +12,7 @@ macro_rules! require_fuse {
     };
 }
 
+mod applications;
 mod backup;
 mod certificates;
 mod clocks;
@@ -34,6 +35,7 @@ mod host_names;
 mod http;
 mod imports;
 mod install;
+mod invalidation;
 mod kernel;
 mod listings;
 mod locks;

@@ -2,8 +2,9 @@
 
 use crate::test_env;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{TestEnv, Up};
+use boomfs_tests::{Mounts, TestEnv, Up};
 use std::collections::BTreeSet;
+use std::fs;
 
 fn flags(env: &TestEnv, dir: &str) -> Result<BTreeSet<String>> {
     let shown = env
@@ -90,5 +91,53 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
     env.script(&direct)?.ok()?;
     assert_eq!(flags(&env, "other")?, shown(&format!("rw,{always}")));
     env.boomfs(&["umount", "other"])?.ok()?;
+    up.stop()
+}
+
+/// S28.
+#[test]
+fn a_hard_mount_waits_beyond_its_timeout_and_its_callers_can_be_killed() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
+    mounts.add(&["--timeout", "2", "-o", "hard"])?;
+    let servers = Vec::from_iter(mounts.cluster.pids().iter().map(u32::to_string)).join(" ");
+    let script = format!(
+        "echo old >mount-0/read; exec 7>mount-2/log 8<mount-2/read; kill -STOP {servers}; sleep 1
+        (echo new >&7; sync mount-2/log; cat <&8) & waiting=$!
+        timeout 6 mkdir mount-2/d || echo $?
+        kill -CONT {servers}; wait $waiting; cat mount-0/log"
+    );
+    assert_eq!(env.sh(&env.path("."), &script)?, "124\nold\nnew\n");
+    mounts.stop()
+}
+
+/// S26. A kernel that does not forward the call must make the mount fail.
+#[test]
+fn with_syncfs_open_and_closed_files_survive_a_crash() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let args = ["--datanodes", "1", "-o", "syncfs"];
+    let up = match Up::start(&env, &args) {
+        Err(error) if fs::read_to_string("/proc/sys/kernel/osrelease")?.as_str() < "7" => {
+            ensure!(format!("{error:#}").contains("does not forward"), error);
+            return Ok(());
+        }
+        up => up?,
+    };
+    let script = format!(
+        "python3 -c 'import ctypes, os
+log = os.open(\"log\", os.O_CREAT | os.O_WRONLY); os.mkdir(\"d\")
+for n in range(50): open(f\"d/{{n}}\", \"w\").write(\"x\")
+os.write(log, b\"open\"); assert ctypes.CDLL(None).syncfs(log) == 0; os.kill({}, 9)'",
+        up.process.pid()
+    );
+    env.sh(&up.mount, &script)?;
+    up.kill()?;
+    let up = Up::start(&env, &args)?;
+    assert_eq!(
+        env.sh(&up.mount, "cat log d/*")?,
+        format!("open{}", "x".repeat(50))
+    );
     up.stop()
 }

@@ -15,7 +15,7 @@ const LINKS: Links = Links {
     loss: 0.0,
 };
 
-fn start(env: &TestEnv, datanodes: usize) -> Result<Cluster> {
+pub(crate) fn start(env: &TestEnv, datanodes: usize) -> Result<Cluster> {
     Cluster::start_with(&env.plan(3, datanodes), &Engines::default(), Some(LINKS))
 }
 
@@ -30,7 +30,7 @@ fn start_on(env: &TestEnv, cluster: &mut Cluster, host: &str, args: &str) -> Res
 }
 
 /// Mounts on a new host, at the directory of the same name.
-fn mount(env: &TestEnv, cluster: &mut Cluster, host: &str) -> Result<Process> {
+pub(crate) fn mount(env: &TestEnv, cluster: &mut Cluster, host: &str) -> Result<Process> {
     env.mountpoint(host)?;
     let mut mount = start_on(env, cluster, host, &format!("mount {host}"))?;
     mount.ready(MINUTE)?;
@@ -49,7 +49,7 @@ fn status(cluster: &Cluster) -> Result<Value> {
 }
 
 /// The index of the leader.
-fn leader(cluster: &Cluster) -> Result<usize> {
+pub(crate) fn leader(cluster: &Cluster) -> Result<usize> {
     let id = status(cluster)?.get("leader").and_then(Value::as_u64);
     Ok(id.context("no leader")? as usize - 1)
 }

@@ -1,0 +1,186 @@
+//! Databases, build tools and a container (`tests/applications`) on the multi-host testbed, while servers are killed
+//! and paused, the mount loses its session, and the processors are overloaded. No call may fail.
+
+use crate::testbed::{leader, mount, start};
+use crate::{MINUTE, test_env};
+use anyhow::{Context, Result, ensure};
+use boomfs_drill::cluster::Cluster;
+use boomfs_tests::{Numbers, Process, TestEnv, eventually};
+use rustix::process::Signal;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Each workload with the mounts that it uses. Only `a` loses its session, which would cost a shared database its locks.
+const WORKLOADS: [(&str, &[&str]); 8] = [
+    ("postgres", &["a"]),
+    ("sqlite", &["a"]),
+    ("sqlite", &["b", "c"]),
+    ("git", &["a"]),
+    ("rsync", &["a"]),
+    ("make", &["a"]),
+    ("python", &["a"]),
+    ("container", &["a"]),
+];
+/// Longer than the timeout of a session.
+const OUTAGE: Duration = Duration::from_secs(13);
+const SHORT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KillLeader,
+    KillDataNode,
+    PauseLeader,
+    PauseDataNode,
+    PauseMount,
+    CutMount,
+}
+
+/// Starts every workload, on its own mounts or on the given one.
+fn launch(env: &TestEnv, action: &str, on: Option<&[&str]>) -> Result<Vec<Process>> {
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/applications/workloads.py"
+    );
+    let launch = |(at, (name, mounts)): (usize, &(&str, &[&str]))| {
+        let state = env.path(&format!("state/{at}"));
+        std::fs::create_dir_all(&state)?;
+        let dirs = on
+            .unwrap_or(mounts)
+            .iter()
+            .map(|mount| env.path(&format!("{mount}/{at}")));
+        // No process of a workload outlives its PID namespace. `timeout` stays root, and so can be killed.
+        let mut command = Command::new("unshare");
+        command.args([
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "timeout",
+            "2h",
+            "/usr/bin/python3",
+            script,
+            action,
+            name,
+        ]);
+        Process::start(name, command.arg(state).args(dirs))
+    };
+    WORKLOADS.iter().enumerate().map(launch).collect()
+}
+
+/// Waits until each workload has completed another round.
+fn await_progress(workloads: &mut [Process]) -> Result<()> {
+    let last = Vec::from_iter(workloads.iter().map(|workload| workload.stdout().pop()));
+    for (workload, last) in workloads.iter_mut().zip(last) {
+        let number = |line: &str| line.strip_prefix("round ")?.parse::<u64>().ok();
+        workload.line(8 * MINUTE, |line| {
+            number(line) > last.as_deref().and_then(number)
+        })?;
+    }
+    Ok(())
+}
+
+fn await_success(workloads: &mut [Process]) -> Result<()> {
+    for (workload, (name, _)) in workloads.iter_mut().zip(WORKLOADS) {
+        ensure!(
+            workload.wait(8 * MINUTE)?.success(),
+            "{name}: {:#?}",
+            workload.stderr()
+        );
+    }
+    Ok(())
+}
+
+fn inject(cluster: &mut Cluster, mount: &Process, fault: Fault, datanode: usize) -> Result<()> {
+    let leader = eventually(MINUTE, "a leader", || leader(cluster))?;
+    let mut set = |on| match fault {
+        Fault::KillLeader if on => cluster.kill_namenode(leader),
+        Fault::KillLeader => cluster.start_namenode(leader),
+        Fault::KillDataNode if on => cluster.kill_datanode(datanode),
+        Fault::KillDataNode => cluster.start_datanode(datanode),
+        Fault::PauseLeader => cluster.pause_namenode(leader, on),
+        Fault::PauseDataNode => cluster.pause_datanode(datanode, on),
+        Fault::PauseMount => mount.signal(if on { Signal::STOP } else { Signal::CONT }),
+        Fault::CutMount => cluster.testbed()?.cut("a", on),
+    };
+    set(true)?;
+    sleep(match fault {
+        Fault::KillLeader | Fault::KillDataNode | Fault::PauseLeader => SHORT,
+        Fault::PauseDataNode | Fault::PauseMount | Fault::CutMount => OUTAGE,
+    });
+    set(false)
+}
+
+/// Injects the faults in turn, at least once and for this long. Every other one comes with `hogs` busy processes.
+fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
+    let env = test_env()?;
+    let mut cluster = start(&env, 3)?;
+    let mut attach = |host| mount(&env, &mut cluster, host);
+    let mut mounts = [attach("a")?, attach("b")?, attach("c")?];
+    env.sh(&env.path("."), "chmod 755 .")?;
+    let mut workloads = launch(&env, "run", None)?;
+    let mut work = || {
+        await_progress(&mut workloads)?;
+        let (began, mut numbers) = (Instant::now(), Numbers(1));
+        for (count, &fault) in faults.iter().cycle().enumerate() {
+            if count >= faults.len() && began.elapsed() >= duration {
+                break;
+            }
+            let hog = |_| Process::start("a busy loop", &mut env.shell("while :; do :; done"));
+            let hogs = hogs * ((count % faults.len() + count / faults.len()) % 2);
+            println!(
+                "{:.0?}: {fault:?} with {hogs} busy processes",
+                began.elapsed()
+            );
+            let _hogs = (0..hogs).map(hog).collect::<Result<Vec<_>>>()?;
+            inject(&mut cluster, &mounts[0], fault, numbers.below(3) as usize)?;
+            await_progress(&mut workloads)?;
+        }
+        env.sh(&env.path("state"), "for d in *; do touch $d/stop; done")?;
+        await_success(&mut workloads)
+    };
+    work().with_context(|| format!("{:#?}", mounts.each_ref().map(Process::stderr)))?;
+    let log = mounts[0].stderr();
+    ensure!(
+        log.iter().any(|line| line.contains("was reclaimed")),
+        "{log:#?}"
+    );
+    println!(
+        "{:?}",
+        Vec::from_iter(workloads.iter().map(|workload| workload.stdout().pop()))
+    );
+    mounts.iter_mut().try_for_each(|mount| mount.stop(MINUTE))?;
+    let mut fresh = mount(&env, &mut cluster, "fresh")?;
+    await_success(&mut launch(&env, "verify", Some(&["fresh"]))?)?;
+    fresh.stop(MINUTE)
+}
+
+/// S45.
+#[test]
+fn applications_survive_kills_and_an_outage() -> Result<()> {
+    require_fuse!();
+    run(
+        &[Fault::CutMount, Fault::KillLeader, Fault::KillDataNode],
+        Duration::ZERO,
+        1,
+    )
+}
+
+#[test]
+#[ignore = "runs in `.ci/long applications`"]
+fn applications_survive_half_an_hour_of_faults() -> Result<()> {
+    use Fault::{CutMount, KillDataNode, KillLeader, PauseDataNode, PauseLeader, PauseMount};
+    require_fuse!();
+    let faults = [
+        PauseMount,
+        KillLeader,
+        KillDataNode,
+        CutMount,
+        PauseLeader,
+        PauseDataNode,
+    ];
+    run(
+        &faults,
+        30 * MINUTE,
+        4 * std::thread::available_parallelism()?.get(),
+    )
+}
