@@ -26,6 +26,8 @@ mod gateways_level2;
 mod health;
 #[path = "golden/level1.rs"]
 mod level1;
+#[path = "golden/level3.rs"]
+mod level3;
 #[path = "golden/members.rs"]
 mod members;
 #[path = "golden/observers.rs"]
@@ -34,8 +36,6 @@ mod observers;
 mod partitions;
 #[path = "golden/queries.rs"]
 mod queries;
-#[path = "golden/reclaim.rs"]
-mod reclaim;
 #[path = "golden/replication.rs"]
 mod replication;
 #[path = "golden/replies.rs"]
@@ -704,7 +704,7 @@ fn bytes_of_every_message() {
     gateways_level2::messages(&mut book);
     snapshots::messages(&mut book);
     health::messages(&mut book);
-    reclaim::messages(&mut book);
+    level3::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -39,9 +39,22 @@ impl Metadata {
         self.session.work.notify_one();
     }
 
-    /// Waits until the file's `Create` is not behind a barrier.
-    pub async fn wait_for_create(&self, ino: Ino, deadline: Deadline) -> Result<(), Error> {
-        let is_held = || self.state().hooks.closes.is_create_held(ino);
+    /// Whether the file's `Create` is behind a barrier. With `unless_prepared`, that does not count once the file's
+    /// first block is allocated.
+    pub fn is_create_held(&self, ino: Ino, unless_prepared: bool) -> bool {
+        let cache = &self.state().hooks;
+        cache.closes.is_create_held(ino)
+            && !(unless_prepared && cache.delegations.first_blocks.is_allocated(ino))
+    }
+
+    /// Waits while [`Metadata::is_create_held`].
+    pub async fn wait_for_create(
+        &self,
+        ino: Ino,
+        unless_prepared: bool,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let is_held = || self.is_create_held(ino, unless_prepared);
         if !is_held() {
             return Ok(());
         }

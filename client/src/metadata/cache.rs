@@ -94,6 +94,7 @@ impl Hooks for Cache {
     fn connected(&mut self, block_size: u64, replication: u32) {
         (self.delegations.block_size, self.delegations.replication) = (block_size, replication);
         self.flushes.reconnect();
+        self.delegations.first_blocks.cannot_prepare = false;
         self.delegations.clock.reconnect();
     }
 
@@ -101,7 +102,10 @@ impl Hooks for Cache {
         command.at_ns = self.delegations.observe(&mut command.op, mono_ns);
         // The cache reflects these commands, or waits for their replies.
         command.must_send = command.at_ns.is_some()
-            || matches!(command.op, Op::ReturnLoans | Op::DelegateExisting { .. });
+            || matches!(
+                command.op,
+                Op::ReturnLoans | Op::DelegateExisting { .. } | Op::PrepareFile { .. }
+            );
         command.tag.returns = self.delegations.returns;
         if let Op::SetAttr {
             at, size: Some(0), ..
@@ -114,6 +118,10 @@ impl Hooks for Cache {
     fn enqueue(&mut self, mut command: Command<Tag>, queue: &mut VecDeque<Command<Tag>>) {
         if is_barrier(&command.op) {
             command.tag.after_close = self.closes.add_barrier();
+        }
+        if let Op::PrepareFile { .. } = command.op {
+            let held = queue.iter().position(|next| self.is_held(next));
+            return queue.insert(held.unwrap_or(0), command);
         }
         if self.closes.is_holding() {
             if let Some(file) = stores_data(&command.op) {
@@ -144,6 +152,9 @@ impl Hooks for Cache {
         self.committed.notify_waiters();
         if let Op::Create { ino, .. } = op {
             self.closes.forget_create(*ino);
+        } else if let Op::PrepareFile { ino } = op {
+            self.delegations.first_blocks.prepared(*ino, &result);
+            self.closes.released.notify_waiters();
         }
         if let Ok(Answer::Attr(attr)) = &result {
             let clock = &mut self.delegations.clock;
@@ -299,7 +310,10 @@ impl Hooks for Cache {
             storing.any(|file| files.contains(&file)) || self.closes.has_any_of(&files);
         // A rename must not publish lost data, and later operations may depend on that rename.
         let publishes = queued.iter().any(|command| is_barrier(&command.op));
-        if reclaimed.lost_delegations || loses_data && publishes {
+        let loses_placeholder = queued
+            .iter()
+            .any(|command| matches!(command.op, Op::Create { ino, .. } if files.contains(&ino)));
+        if reclaimed.lost_delegations || loses_placeholder || loses_data && publishes {
             self.drop_uncommitted(queued, &mut files);
         }
         for command in queued.iter_mut() {
@@ -603,7 +617,7 @@ impl State<Cache> {
     }
 
     /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
-    pub fn want_first_block(&mut self, ino: Ino) -> bool {
+    pub fn want_first_block(&mut self, ino: Ino, mono_ns: u64) -> bool {
         if self.hooks.delegations.attr(ino).is_none() {
             return false;
         }
@@ -612,13 +626,17 @@ impl State<Cache> {
             op => may_drop_block(op, ino),
         };
         let last = self.queue.iter_mut().rev().find(is_about);
-        if let Some(Op::Create { block, .. }) = last.map(|next| &mut next.op) {
-            *block = true;
-            let first_blocks = &mut self.hooks.delegations.first_blocks;
-            first_blocks.blocks.insert(ino, FirstBlock::Requested);
-            return true;
+        let Some(Op::Create { block, lease, .. }) = last.map(|next| &mut next.op) else {
+            return false;
+        };
+        let first_blocks = &mut self.hooks.delegations.first_blocks;
+        first_blocks.blocks.insert(ino, FirstBlock::Requested);
+        *block |= !*lease || first_blocks.cannot_prepare || !self.hooks.closes.is_create_held(ino);
+        if !*block {
+            let command = Command::new(&Caller::CHECKED, Op::PrepareFile { ino }, Some(self.epoch));
+            self.submit_unawaited(command, mono_ns);
         }
-        false
+        true
     }
 }
 

@@ -4,8 +4,8 @@
 //! queue, with everything behind it, while an earlier close is pending. Only the commands that store data overtake it.
 //!
 //! **Invariant:** a pending close needs nothing that waits for a later barrier. Its file was created earlier, its
-//! commands overtake the barrier and need no window permit, and a file that was created behind a barrier takes no
-//! connection budget until its `Create` can be sent.
+//! commands overtake the barrier and need no window permit, and a file that was created behind a barrier holds no
+//! connection budget while it waits for a command.
 
 use crate::limits;
 use boomfs_wire::{Ino, Op};

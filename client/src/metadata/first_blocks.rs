@@ -1,7 +1,7 @@
 //! First blocks that are allocated by `Create`, which saves an `AddBlock` round trip. No I/O.
 //!
 //! A delegated `Create` is still queued when the file is written, and requests the block then. Any other requests it if
-//! the previous new file got data.
+//! the previous new file got data. If the `Create` is behind a barrier (`closes.rs`), `PrepareFile` gets the block sooner.
 
 use crate::limits;
 use crate::retry::nanos;
@@ -37,6 +37,8 @@ pub struct FirstBlocks {
     pub blocks: HashMap<Ino, FirstBlock>,
     /// The next new file will probably be written.
     pub expects_data: bool,
+    /// The leader of this connection has refused `PrepareFile`.
+    pub cannot_prepare: bool,
 }
 
 impl FirstBlocks {
@@ -82,6 +84,26 @@ impl FirstBlocks {
         Some(receiver)
     }
 
+    /// Whether [`FirstBlocks::take`] would get a block without waiting.
+    pub fn is_allocated(&self, ino: Ino) -> bool {
+        matches!(self.blocks.get(&ino), Some(FirstBlock::Allocated(_)))
+    }
+
+    /// Handles the reply to a `PrepareFile`.
+    pub(super) fn prepared(&mut self, ino: Ino, result: &Result<Answer, Failure>) {
+        self.cannot_prepare |= result.is_err();
+        if let (Some(first), Ok(Answer::Block(block))) = (self.blocks.remove(&ino), result) {
+            self.allocated(ino, first, block.clone());
+        }
+    }
+
+    fn allocated(&mut self, ino: Ino, first: FirstBlock, block: LocatedBlock) {
+        match first {
+            FirstBlock::Awaited(waits) => drop(waits.send(block)),
+            _ => drop(self.blocks.insert(ino, FirstBlock::Allocated(block))),
+        }
+    }
+
     /// Extracts the block from the reply to a `Create` and returns the rest.
     pub(super) fn deliver(
         &mut self,
@@ -101,8 +123,7 @@ impl FirstBlocks {
             return result;
         };
         match first {
-            Some(FirstBlock::Awaited(waits)) => drop(waits.send(block)),
-            Some(_) => drop(self.blocks.insert(*ino, FirstBlock::Allocated(block))),
+            Some(first) => self.allocated(*ino, first, block),
             None if *ino == Ino(0) => {
                 let first = FirstBlock::Speculative(block, mono_ns);
                 self.blocks.insert(attr.ino, first);

@@ -406,7 +406,11 @@ impl Metadata {
 
     /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
     pub fn want_first_block(&self, ino: Ino) -> bool {
-        self.state().want_first_block(ino)
+        let mut state = self.state();
+        if state.hooks.closes.is_holding() {
+            self.session.work.notify_one();
+        }
+        state.want_first_block(ino, self.io.mono_ns())
     }
 
     /// Waits for the block that `Create` allocates. After `None`, the caller must allocate one.

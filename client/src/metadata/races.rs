@@ -43,6 +43,7 @@ impl Touch {
             | Op::Punch { ino, .. } => vec![Touch::Inode(*ino)],
             Op::ReserveInodes { .. }
             | Op::DelegateExisting { .. }
+            | Op::PrepareFile { .. }
             | Op::TmpFile { .. }
             | Op::AcquireLease { .. }
             | Op::ReleaseLease { .. }

@@ -16,7 +16,9 @@ impl Claim {
     pub fn of(op: &Op) -> Option<Claim> {
         match op {
             Op::SetLocks { ino, .. } => Some(Claim::Locks(*ino)),
-            Op::Punch { ino, .. } | Op::ReleaseLease { ino } => Some(Claim::Lease(*ino)),
+            Op::Punch { ino, .. } | Op::PrepareFile { ino } | Op::ReleaseLease { ino } => {
+                Some(Claim::Lease(*ino))
+            }
             Op::SetAttr {
                 at, size: Some(_), ..
             } => Some(Claim::Lease(at.base)),

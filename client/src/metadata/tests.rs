@@ -289,12 +289,12 @@ fn unsent_create_also_allocates_first_block() {
     let mut state = answering();
     apply(&mut state, &new_file("f"), 0);
     apply(&mut state, &new_file("g"), 0);
-    assert!(state.want_first_block(Ino(90)));
+    assert!(state.want_first_block(Ino(90), 0));
     let mut first = first_block(&mut state, 90).unwrap();
     assert!(first_block(&mut state, 91).is_none(), "nothing was written");
     let mut bytes = Vec::new();
     state.fill(&mut bytes, usize::MAX, nanos(limits::BATCH_DELAY));
-    assert!(!state.want_first_block(Ino(91)));
+    assert!(!state.want_first_block(Ino(91), 0));
     assert!(first_block(&mut state, 91).is_none(), "it has left");
     let asks = |seq| matches!(&state.sent[&seq].op, Op::Create { block: true, .. });
     assert!(asks(2) && !asks(3));

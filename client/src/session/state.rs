@@ -113,6 +113,12 @@ impl<H: Hooks> State<H> {
         outcome
     }
 
+    /// Submits a command without a window permit. Only the hooks see its reply.
+    pub fn submit_unawaited(&mut self, command: Command<H::Tag>, mono_ns: u64) {
+        self.overdrawn += 1;
+        drop(self.submit(command, false, mono_ns));
+    }
+
     /// Queues a command, for which the caller must hold a window permit. With `may_delay` it can wait to form a batch.
     pub fn enqueue(&mut self, command: Command<H::Tag>, may_delay: bool, mono_ns: u64) {
         if !may_delay {

@@ -720,6 +720,12 @@ pub enum Op {
         /// The highest sequence number that was sent in it. The session continues after this one.
         sent: u64,
     },
+    /// Allocates the first block of a file ahead of its delegated [`Op::Create`]. Answer: [`Answer::Block`], or
+    /// [`Answer::Done`] if no DataNode has space.
+    PrepareFile {
+        /// The number that the file will have, from a reserved range.
+        ino: Ino,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

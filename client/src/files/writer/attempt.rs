@@ -68,6 +68,11 @@ impl Attempt {
         }
     }
 
+    /// Leaves the budget to other files until the next [`Attempt::admit`].
+    pub fn suspend(&mut self) {
+        self.admitted = None;
+    }
+
     /// Backs off and leaves the budget to other files meanwhile. False if the deadline would pass.
     pub async fn back_off(&mut self, pool: &Pool) -> bool {
         self.admitted = None;

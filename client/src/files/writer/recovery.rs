@@ -104,7 +104,20 @@ impl Writer {
             if attempt.deadline.left(&self.io).is_none() {
                 return Err(self.retries_exhausted(block_start, attempt));
             }
+            self.await_create(attempt).await?;
         }
+    }
+
+    /// A prepared block can be stored before the file's `Create` is sent, but no command can run.
+    async fn await_create(&self, attempt: &mut Attempt) -> Result<(), Error> {
+        if self.meta.is_create_held(self.ino, false) {
+            attempt.suspend();
+            self.meta
+                .wait_for_create(self.ino, false, attempt.deadline)
+                .await?;
+            attempt.admit(&self.pool, Route::Bundle).await;
+        }
+        Ok(())
     }
 
     pub(super) fn writing(&self, block_start: u64) -> String {
@@ -136,7 +149,7 @@ impl Writer {
         &self,
         block_start: u64,
         send_now: bool,
-        attempt: &Attempt,
+        attempt: &mut Attempt,
     ) -> Result<LocatedBlock, Error> {
         if block_start == 0
             && attempt.reasons.is_empty()
@@ -148,6 +161,7 @@ impl Writer {
         {
             return Ok(first);
         }
+        self.await_create(attempt).await?;
         let op = Op::AddBlock {
             ino: self.ino,
             offset: block_start,

@@ -3,7 +3,7 @@
 use crate::blocks::pipeline::PacketFlags;
 use crate::blocks::tails::Tail;
 use crate::error::Error;
-use crate::files::writer::attempt::Attempt;
+use crate::files::writer::attempt::{Attempt, Route};
 use crate::files::writer::overwrite::SendError;
 use crate::files::writer::shared::{Cached, Sender, Writer};
 use crate::files::writer::state::{Block, Packet};
@@ -169,7 +169,10 @@ impl Writer {
                 _ => None,
             };
             let route = self.route(block_start, whole.is_some());
-            self.meta.wait_for_create(self.ino, deadline).await?;
+            let is_first_bundle = route == Route::Bundle && block_start == 0;
+            self.meta
+                .wait_for_create(self.ino, is_first_bundle, deadline)
+                .await?;
             let mut attempt = Attempt::start(&self.pool, route, deadline).await;
             // A pipeline with an unresponsive member is abandoned; the other members get a new one.
             open.take_if(|pipeline| !pool.excluded_among(&pipeline.members).is_empty());

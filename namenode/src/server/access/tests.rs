@@ -106,7 +106,10 @@ fn each_operation_needs_its_privilege() {
              SetReplication UnshareBlock ReplaceBlock CloneBlocks HoldSnapshot",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
-        ("ok ok ok EPERM EROFS", "ReserveInodes RemoveTree Undelete"),
+        (
+            "ok ok ok EPERM EROFS",
+            "ReserveInodes PrepareFile RemoveTree Undelete",
+        ),
         (
             "ok ok EPERM EPERM EROFS",
             "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \

@@ -1,4 +1,4 @@
-//! The messages that reclaim an expired session.
+//! The messages of rule level 3.
 
 use super::*;
 use boomfs_wire::Reclaimed;
@@ -10,6 +10,7 @@ pub fn messages(book: &mut Book) {
         sent: 4,
     };
     book.op("reclaim_session", op);
+    book.op("prepare_file", Op::PrepareFile { ino: Ino(7) });
     let reclaimed = Reclaimed {
         next: 3,
         lost_leases: vec![Ino(5)],
