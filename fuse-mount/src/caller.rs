@@ -46,10 +46,9 @@ impl Requester {
 
     /// Reads the credentials for a request whose thread may not be waiting for the reply, as with asynchronous I/O.
     pub(crate) async fn load_credentials(&self) {
-        let thread = self.thread;
         let _ = self
             .credentials
-            .set(procfs::isolated(move || procfs::credentials(thread)).await);
+            .set(procfs::credentials_of_running(self.thread).await);
     }
 
     fn thread_credentials(&self) -> Option<&Credentials> {

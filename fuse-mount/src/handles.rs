@@ -42,6 +42,14 @@ impl<T> Handles<T> {
         self.with(|table| table.remove(&number))
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.with(|table| table.len())
+    }
+
+    pub(crate) fn map<U>(&self, part: impl Fn(&T) -> U) -> Vec<U> {
+        self.with(|table| table.values().map(|handle| part(handle)).collect())
+    }
+
     pub(crate) fn drain(&self) -> Vec<(u64, Arc<T>)> {
         self.with(|table| table.drain().collect())
     }

@@ -11,7 +11,7 @@
 use crate::kernel_size::KernelSize;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
 use fuser::{FileAttr, FileType};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -465,13 +465,6 @@ impl Inodes {
         self.with(|table| {
             let inode = table.get(&ino);
             inode.is_some_and(|inode| inode.opens > 0 || inode.last.is_some())
-        })
-    }
-
-    pub(crate) fn open(&self) -> BTreeSet<Ino> {
-        self.with(|table| {
-            let open = table.iter().filter(|(_, inode)| inode.opens > 0);
-            open.map(|(ino, _)| *ino).collect()
         })
     }
 

@@ -42,7 +42,6 @@ mod state;
 mod stats;
 mod substitutes;
 mod syncfs;
-mod system_call;
 mod unreleased;
 
 #[doc(hidden)]

@@ -8,7 +8,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::system_call::{Paths, SystemCall, Target};
+use crate::procfs::{Paths, SystemCall, Target};
 use boomfs_client::Ino;
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -2,10 +2,9 @@
 //! A cached name may have led to the wrong directory (S44).
 
 use super::cached_paths::Verdict;
-use crate::procfs;
+use crate::procfs::{self, Purpose, SystemCall, Target};
 use crate::requests::Ticket;
 use crate::state::{State, failed, name_of};
-use crate::system_call::{Purpose, SystemCall, Target};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
 use fuser::Errno;
 

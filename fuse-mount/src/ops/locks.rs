@@ -12,8 +12,12 @@ use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOutcome, LockOwner};
 use fuser::Errno;
+use futures_util::stream::{self, StreamExt};
 use rustix::process::FlockType;
+use std::collections::BTreeSet;
 
+/// Open files that are revalidated at a time after a lock.
+const CONCURRENT_FILES: usize = 64;
 /// The last byte that `fcntl` can lock, and the last byte of any file.
 const END: u64 = i64::MAX as u64 - 1;
 /// The byte that represents a `flock`.
@@ -141,17 +145,24 @@ impl State {
     }
 
     async fn revalidate_other_files(&self, pid: u32, ino: Ino) {
-        let others = procfs::open_files(pid)
-            .unwrap_or_else(|| self.inodes.open())
-            .into_iter();
-        for other in others.filter(|other| *other != ino && self.inodes.opens(*other) > 0) {
-            // No other client can have changed a file whose write lease this mount holds.
-            if self.client.turn(other).is_none()
-                && let Ok(attr) = self.client.getattr(&Caller::CHECKED, other).await
-            {
+        // No other client can have changed a file whose write lease this mount holds.
+        let may_be_stale = |other: &Ino| {
+            *other != ino && self.inodes.opens(*other) > 0 && self.client.turn(*other).is_none()
+        };
+        let all = || BTreeSet::from_iter(self.files.map(|file| file.ino));
+        if self.files.len() <= CONCURRENT_FILES && !all().iter().any(may_be_stale) {
+            return;
+        }
+        let mut others = procfs::open_files(pid).unwrap_or_else(all);
+        others.retain(may_be_stale);
+        let revalidate = |other| async move {
+            if let Ok(attr) = self.client.getattr(&Caller::CHECKED, other).await {
                 self.drop_old(attr).await;
             }
-        }
+        };
+        stream::iter(others)
+            .for_each_concurrent(CONCURRENT_FILES, revalidate)
+            .await;
     }
 
     pub(super) async fn drop_old(&self, mut attr: Attr) {

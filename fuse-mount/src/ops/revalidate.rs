@@ -5,11 +5,10 @@
 
 use super::cached_paths::{CachedPaths, Verdict};
 use crate::counters::Call;
-use crate::procfs;
+use crate::procfs::{self, Purpose, SystemCall};
 use crate::requests::Ticket;
 use crate::retries::Retry;
 use crate::state::{State, failed_inode};
-use crate::system_call::{Purpose, SystemCall};
 use boomfs_client::{Attr, Caller, Ino, errno};
 use fuser::{Errno, FileAttr, FileType};
 use std::time::Duration;

@@ -3,13 +3,12 @@
 //! FUSE sends the same request for `chmod` as for `fchmod`, and the same lookup for `stat` as for `mkdir`. Where a
 //! cached name makes the difference matter, the mount reads the call from `/proc`. That needs ptrace access to the
 //! caller, so every user of this module has a fallback.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "a mount uses the real kernel and clock"
-)]
 
-use crate::procfs;
+use super::reader::{is_visible, isolated, path};
 use libc::c_long;
+use std::cell::RefCell;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 /// A caller is still running for a moment after it has sent a request, and may need this thread's processor. Yielding
@@ -107,6 +106,68 @@ pub(crate) struct SystemCall {
     words: Vec<u64>,
 }
 
+/// The number and arguments of the system call that a thread sleeps in, or `running`; `None` if it is not visible.
+fn system_call_line(thread: u32) -> Option<String> {
+    thread_local! {
+        /// Opening the file costs several times as much as reading it, and one caller often sends many requests.
+        static LAST: RefCell<Option<(u32, File)>> = const { RefCell::new(None) };
+    }
+    let line_of = |file: &File| {
+        let mut line = [0; 256];
+        let length = file.read_at(&mut line, 0).ok()?;
+        Some(std::str::from_utf8(line.get(..length)?).ok()?.to_owned())
+    };
+    LAST.with_borrow_mut(|last| {
+        let kept = last
+            .as_ref()
+            .filter(|(known, _)| *known == thread && is_visible(thread));
+        // The read fails if that thread has exited, even if another one has its ID now.
+        kept.and_then(|(_, file)| line_of(file)).or_else(|| {
+            let file = File::open(path(thread, "syscall")?).ok()?;
+            line_of(&last.insert((thread, file)).1)
+        })
+    })
+}
+
+/// The path at this address of a thread's memory. The kernel has just read it, so its pages need no request.
+fn path_at(thread: u32, mut address: u64) -> Option<Vec<u8>> {
+    const BLOCK: u64 = 256;
+    let (memory, mut text) = (File::open(path(thread, "mem")?).ok()?, Vec::new());
+    while text.len() < libc::PATH_MAX as usize {
+        // An aligned block never reaches into a later page, which could be a mapping of a file on this mount.
+        let mut block = vec![0; usize::try_from(BLOCK - address % BLOCK).ok()?];
+        memory.read_exact_at(&mut block, address).ok()?;
+        let end = block.iter().position(|byte| *byte == 0);
+        text.extend(block.iter().take(end.unwrap_or(usize::MAX)));
+        if end.is_some() {
+            return Some(text);
+        }
+        address += block.len() as u64;
+    }
+    None
+}
+
+/// The system call that a thread sleeps in; `None` if it is running or not visible.
+fn system_call(thread: u32) -> Option<i64> {
+    let text = system_call_line(thread)?;
+    text.split_ascii_whitespace().next()?.parse().ok()
+}
+
+/// Whether a thread may be in a write system call. True if it is running or not visible.
+pub(crate) fn may_write(thread: u32) -> bool {
+    const WRITE: [i64; 8] = [
+        libc::SYS_write,
+        libc::SYS_writev,
+        libc::SYS_pwrite64,
+        libc::SYS_pwritev,
+        libc::SYS_pwritev2,
+        libc::SYS_sendfile,
+        libc::SYS_splice,
+        libc::SYS_io_uring_enter,
+    ];
+    system_call(thread).is_none_or(|call| WRITE.contains(&call))
+}
+
 enum Reading {
     Sleeping(SystemCall),
     Running,
@@ -114,7 +175,7 @@ enum Reading {
 }
 
 fn read(thread: u32) -> Reading {
-    match procfs::system_call_line(thread) {
+    match system_call_line(thread) {
         Some(line) => SystemCall::parse(&line).map_or(Reading::Running, Reading::Sleeping),
         None => Reading::Invisible,
     }
@@ -264,14 +325,9 @@ impl SystemCall {
         if addresses.is_empty() {
             return Paths::default();
         }
-        let read = move || {
-            addresses
-                .iter()
-                .map(|at| procfs::path_at(thread, *at))
-                .collect()
-        };
+        let read = move || addresses.iter().map(|at| path_at(thread, *at)).collect();
         // The read waits for the process's memory map, whose holder may be waiting for a reply from this mount.
-        Paths(procfs::isolated(read).await.unwrap_or_default())
+        Paths(isolated(read).await.unwrap_or_default())
     }
 
     /// The calls that newer architectures have only in their `at` form.
@@ -303,6 +359,30 @@ impl SystemCall {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_thread_that_sleeps_in_another_call_does_not_write() {
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let (tell, told) = std::sync::mpsc::channel();
+        let sleeper = std::thread::spawn(move || {
+            let me = std::fs::read_link("/proc/thread-self").unwrap();
+            let thread = me.file_name().unwrap().to_str().unwrap();
+            tell.send(thread.parse::<u32>().unwrap()).unwrap();
+            std::io::Read::read(&mut reader, &mut [0]).unwrap()
+        });
+        let thread = told.recv().unwrap();
+        while system_call(thread) != Some(libc::SYS_read) {
+            assert!(!sleeper.is_finished());
+            std::thread::yield_now();
+        }
+        assert!(!may_write(thread));
+        drop(writer);
+        assert_eq!(sleeper.join().unwrap(), 0);
+        // An exited thread is not visible, but it stays in /proc briefly after being joined.
+        while !may_write(thread) {
+            std::thread::yield_now();
+        }
+    }
 
     #[test]
     fn arguments_decide_the_purpose() {
