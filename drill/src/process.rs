@@ -19,6 +19,8 @@ type Lines = Arc<Mutex<Vec<String>>>;
 pub struct Process {
     name: String,
     child: Child,
+    /// The process that gets signals.
+    pid: u32,
     stdout: Lines,
     stderr: Lines,
     listeners: Vec<JoinHandle<()>>,
@@ -60,6 +62,7 @@ impl Process {
         let (stderr, also_heard) = child.stderr.take().map(listen).unzip();
         Ok(Process {
             name: name.to_owned(),
+            pid: child.id(),
             child,
             stdout: stdout.unwrap_or_default(),
             stderr: stderr.unwrap_or_default(),
@@ -69,7 +72,25 @@ impl Process {
 
     /// The process ID.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid
+    }
+
+    /// Directs [`Process::pid`] and signals to the only child of a wrapper such as `unshare --fork`.
+    ///
+    /// # Errors
+    /// The wrapper has neither forked nor exited within a minute.
+    #[doc(hidden)]
+    pub fn follow_fork(&mut self) -> Result<()> {
+        let children = format!("/proc/{0}/task/{0}/children", self.pid);
+        self.pid = eventually(
+            Duration::from_secs(60),
+            "waiting for the fork",
+            || match self.child.try_wait()? {
+                Some(_) => Ok(self.pid),
+                None => Ok(std::fs::read_to_string(&children)?.trim().parse()?),
+            },
+        )?;
+        Ok(())
     }
 
     /// The lines written to stdout so far.
@@ -137,7 +158,7 @@ impl Process {
     /// # Errors
     /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = i32::try_from(self.child.id())
+        let pid = i32::try_from(self.pid)
             .ok()
             .and_then(Pid::from_raw)
             .context("no such process")?;
@@ -149,7 +170,10 @@ impl Process {
     /// # Errors
     /// The signal cannot be sent, or the wait times out.
     pub fn kill(&mut self) -> Result<()> {
-        self.child.kill()?;
+        // A wrapper exits only after its child.
+        if self.child.try_wait()?.is_none() && self.signal(Signal::KILL).is_err() {
+            self.child.kill()?;
+        }
         self.wait(Duration::from_secs(30)).map(|_| ())
     }
 

@@ -158,7 +158,8 @@ impl TestEnv {
     }
 
     /// Starts the binary and leaves it running. A mount gets the options in `BOOMFS_TEST_MOUNT_OPTIONS` before its own,
-    /// and a NameNode the engine in `BOOMFS_TEST_ENGINE` unless it has one.
+    /// and a NameNode the engine in `BOOMFS_TEST_ENGINE` unless it has one. `BOOMFS_TEST_CALLERS` hides the callers
+    /// from a mount: `foreign` gives it a PID namespace, and `untraceable` denies it ptrace access.
     pub fn start<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Process> {
         let name = args
             .iter()
@@ -166,10 +167,24 @@ impl TestEnv {
             .map(|arg| arg.as_ref().to_string_lossy())
             .collect::<String>();
         let (subcommand, rest) = args.split_at(args.len().min(1));
+        let is_mount = ["up", "mount"].contains(&name.as_str());
+        let callers = std::env::var("BOOMFS_TEST_CALLERS").ok();
+        let wrapper: &[&str] = match callers.as_deref().filter(|_| is_mount) {
+            None => &[],
+            Some("foreign") => &["unshare", "--pid", "--fork", "--kill-child"],
+            Some("untraceable") => &[
+                "setpriv",
+                "--bounding-set=-sys_ptrace",
+                "--inh-caps=-sys_ptrace",
+            ],
+            Some(other) => bail!("BOOMFS_TEST_CALLERS must be foreign or untraceable, not {other}"),
+        };
         let mut command = self.command(subcommand);
-        if ["up", "mount"].contains(&name.as_str())
-            && let Some(options) = std::env::var_os("BOOMFS_TEST_MOUNT_OPTIONS")
-        {
+        if let Some((program, options)) = wrapper.split_first() {
+            command = self.isolated(Path::new(program));
+            command.args(options).arg(&self.binary).args(subcommand);
+        }
+        if is_mount && let Some(options) = std::env::var_os("BOOMFS_TEST_MOUNT_OPTIONS") {
             command.arg("-o").arg(options);
         }
         let has = |flag: &str| rest.iter().any(|arg| arg.as_ref() == flag);
@@ -181,7 +196,11 @@ impl TestEnv {
         {
             command.arg("--engine").arg(engine);
         }
-        Process::start(&format!("boomfs {name}"), command.args(rest))
+        let mut process = Process::start(&format!("boomfs {name}"), command.args(rest))?;
+        if wrapper.contains(&"--fork") {
+            process.follow_fork()?;
+        }
+        Ok(process)
     }
 
     /// A shell script that runs in this directory with its certificates. `$BOOMFS` is the binary.
