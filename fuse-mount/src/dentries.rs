@@ -299,6 +299,14 @@ impl Dentries {
         self.table().detach(&key(at));
     }
 
+    /// Records that a name of an inode was current until this mount removed it. A concurrent lookup may have found it
+    /// gone already.
+    pub(crate) fn unlinked(&self, ino: Ino, at: &At) {
+        if let Some(names) = self.table().names.get_mut(&ino) {
+            names.retain(|name| name.key != key(at));
+        }
+    }
+
     /// Records a rename by this mount. The kernel moves its cached entries, whether or not they were current.
     pub(crate) fn renamed(&self, from: &At, to: &At, exchange: bool) {
         let mut table = self.table();

@@ -35,6 +35,7 @@ mod pending_writes;
 mod prefetch;
 mod preflight;
 mod procfs;
+mod removals;
 mod requests;
 mod retries;
 mod scans;

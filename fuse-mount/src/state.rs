@@ -15,6 +15,7 @@ use crate::lock_grants::LockGrants;
 use crate::notify::Notify;
 use crate::pending_writes::PendingWrites;
 use crate::prefetch::{Fetched, Prefetched, Touched};
+use crate::removals::Removals;
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
@@ -58,6 +59,7 @@ pub(crate) struct State {
     pub lock_grants: LockGrants,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
+    pub removals: Removals,
     pub retries: Retries,
     /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
     pub parents: Mutex<HashMap<Ino, Ino>>,
@@ -99,6 +101,7 @@ impl State {
             lock_grants: LockGrants::default(),
             unreleased: Unreleased::default(),
             requests,
+            removals: Removals::default(),
             retries: Retries::default(),
             parents: Mutex::default(),
             notify: Notify::new(inodes),

@@ -131,7 +131,8 @@ impl State {
 
     /// Keeps a file that loses its last name, because a bind mount or an `O_PATH` descriptor can still open it (S17).
     /// Without one, the kernel forgets the file at once.
-    fn keep_unlinked(&self, ino: Ino) {
+    fn keep_unlinked(&self, ino: Ino, at: &At) {
+        self.dentries.unlinked(ino, at);
         self.client.note_open(ino);
         if !self.inodes.keep_unlinked(ino) {
             self.client.note_close(ino);
@@ -240,6 +241,8 @@ impl State {
         at: At,
     ) -> Result<(), Errno> {
         let (caller, at) = (&caller, &at);
+        let cached = self.dentries.target(at);
+        let _removal = self.removals.begin(cached);
         let change = |client: Client| async move { client.unlink(caller, at).await };
         let done = self.change_entries(ticket, change).await?;
         let touched = done
@@ -248,13 +251,8 @@ impl State {
         self.changed_only(touched.as_ref().ok().map(|all| all.as_slice()));
         let attr = done.map_err(|error| failed("unlink", &error))?;
         // The kernel has not dropped the file's name if it had cached another file there.
-        if attr.nlink == 0
-            && self
-                .dentries
-                .target(at)
-                .is_none_or(|cached| cached == attr.ino)
-        {
-            self.keep_unlinked(attr.ino);
+        if attr.nlink == 0 && cached.is_none_or(|cached| cached == attr.ino) {
+            self.keep_unlinked(attr.ino, at);
         }
         self.dentries.removed(at);
         let update = InodeUpdate::begin(&self.inodes, attr.ino).await;
@@ -285,6 +283,8 @@ impl State {
             return Err(Errno::EINVAL);
         }
         let (caller, from, to) = (&caller, &from, &to);
+        let replaced = self.dentries.target(to);
+        let _removal = self.removals.begin(replaced);
         let change = |client: Client| async move {
             match whiteout {
                 true => client.rename_whiteout(caller, from, to, no_replace).await,
@@ -303,8 +303,8 @@ impl State {
         let moved = done.map_err(|error| failed("rename", &error))?;
         // The kernel moves the entries that it has cached, which may be outdated.
         let (source, mut target) = (self.dentries.target(from), self.dentries.target(to));
-        if let Some(replaced) = target.filter(|target| !exchange && *target != moved.ino) {
-            self.keep_unlinked(replaced);
+        if let Some(replaced) = replaced.filter(|ino| !exchange && *ino != moved.ino) {
+            self.keep_unlinked(replaced, to);
         }
         self.dentries.renamed(from, to, exchange);
         let source = source.unwrap_or(moved.ino);

@@ -177,6 +177,17 @@ impl State {
 
     /// The current attributes of a file that is being opened. The lookup of its name takes the place of a `getattr`.
     pub(super) async fn check_open(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
+        let checked = self.check_open_once(ticket, ino).await;
+        if matches!(checked, Err(Errno::ESTALE)) {
+            self.removals.wait(ino).await;
+            if self.inodes.is_kept(ino) {
+                return Box::pin(self.check_open_once(ticket, ino)).await;
+            }
+        }
+        checked
+    }
+
+    async fn check_open_once(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
         if let Some(attr) = self.check_names(ticket, ino).await? {
             return Ok(attr);
         }
