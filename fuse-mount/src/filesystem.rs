@@ -416,7 +416,7 @@ impl Filesystem for FuseHandler {
         data: &[u8],
         write_flags: WriteFlags,
         flags: OpenFlags,
-        _lock_owner: Option<LockOwner>,
+        lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         let file = or_reply!(self.file(handle), reply);
@@ -428,9 +428,15 @@ impl Filesystem for FuseHandler {
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
-            let _pending = state.writes.begin(file.ino, offset, data.len());
+            let pending = state.writes.begin(file.ino, offset, data.len());
             state.written_by(&requester, file.ino, Some(set_id)).await?;
-            state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await
+            let written = state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await?;
+            drop(pending);
+            // Only direct writes have an owner.
+            if lock_owner.is_some() {
+                state.drop_overtaking_read(file.ino, offset, written).await;
+            }
+            Ok(written)
         },
             written => reply.written(written));
     }

@@ -68,6 +68,8 @@ struct Inode {
     invalidated: u64,
     /// The file has been read, or opened only for reading, at some time.
     was_read: bool,
+    /// When the kernel last read into its page cache.
+    filled: Option<Instant>,
     /// The mode, owner and group in the last attributes.
     permissions: [u32; 3],
     size: KernelSize,
@@ -326,12 +328,19 @@ impl Inodes {
         self.with(|table| table.entry(ino).or_default().was_read = true);
     }
 
-    /// The kernel is about to fill pages of a file.
-    pub(crate) fn reading(&self, ino: Ino) {
+    /// Whether the kernel has read into the page cache of a file within this time.
+    pub(crate) fn was_filled(&self, ino: Ino, within: Duration) -> bool {
+        let filled = self.with(|table| table.get(&ino)?.filled);
+        filled.is_some_and(|at| at.elapsed() < within)
+    }
+
+    /// The kernel reads a file; with `is_cached`, into its page cache.
+    pub(crate) fn reading(&self, ino: Ino, is_cached: bool) {
         self.with(|table| {
             if let Some(inode) = table.get_mut(&ino) {
                 (inode.has_pages, inode.had_pages) = (true, true);
                 inode.was_read = true;
+                inode.filled = is_cached.then(Instant::now).or(inode.filled);
             }
         });
     }

@@ -118,6 +118,18 @@ impl Notify {
         }
     }
 
+    /// Like [`Notify::drop_pages_first`], for a part of the file.
+    pub(crate) async fn drop_range(&self, ino: Ino, offset: u64, length: u32) {
+        if let Some(notifier) = self.notifier.get().cloned() {
+            let inodes = self.inodes.clone();
+            let invalidate = move || {
+                let _update = InodeUpdate::begin_blocking(&inodes, ino);
+                notifier.inval_inode(INodeNo(ino.0), offset.cast_signed(), length.into())
+            };
+            let _ = tokio::task::spawn_blocking(invalidate).await;
+        }
+    }
+
     /// Queues an invalidation of attributes and pages.
     pub(crate) fn drop_pages(&self, ino: Ino) {
         if let Some(queue) = self.queue.get()

@@ -11,7 +11,12 @@ use crate::state::{State, failed_inode};
 use boomfs_client::{Error, Ino};
 use bytes::Bytes;
 use fuser::Errno;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A request is assumed to reach the mount within this time after the kernel has queued it.
+const MAX_QUEUED: Duration = Duration::from_secs(10);
+/// A locked page may wait for readahead that is queued behind the asynchronous writes.
+const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl State {
     /// `is_cached` means that the reply fills the page cache.
@@ -27,7 +32,7 @@ impl State {
         let length = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
-        self.inodes.reading(file.ino);
+        self.inodes.reading(file.ino, is_cached);
         if !file.opened.write {
             let next = self.scans().read(file.ino, offset, u64::from(size));
             for file in next {
@@ -65,6 +70,15 @@ impl State {
                     }
                 }
             }
+        }
+    }
+
+    /// Drops the pages that a read may have filled just before a direct write arrived. Some kernels invalidate them only
+    /// before an asynchronous write.
+    pub(crate) async fn drop_overtaking_read(&self, ino: Ino, offset: u64, length: u32) {
+        if self.inodes.was_filled(ino, MAX_QUEUED) {
+            let dropping = self.notify.drop_range(ino, offset, length);
+            let _ = tokio::time::timeout(INVALIDATION_TIMEOUT, dropping).await;
         }
     }
 
