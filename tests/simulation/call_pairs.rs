@@ -5,7 +5,9 @@
 use crate::cluster::Cluster;
 use crate::paths::{ROOT, child, chmod, in_root, inode};
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{At, Client, CreateFile, FileWriter, Ino, Seek, SetAttr, SetTime, Xattr};
+use boomfs_client::{
+    At, Client, CreateFile, FileLock, FileWriter, Ino, LockOwner, Seek, SetAttr, SetTime, Xattr,
+};
 use boomfs_io::Io;
 use boomfs_io::sim::World;
 use bytes::Bytes;
@@ -27,6 +29,10 @@ enum Call {
     Fsync,
     Link,
     List,
+    /// Locks and unlocks the file.
+    Lock,
+    /// Creates and removes a directory beside the file.
+    Mkdir,
     Punch,
     Read,
     Rename,
@@ -35,10 +41,12 @@ enum Call {
     Stat,
     SyncDirectory,
     Truncate,
+    /// Removes one of two names.
+    Unlink,
     Utime,
 }
 
-const CALLS: [Call; 17] = [
+const CALLS: [Call; 20] = [
     Call::Append,
     Call::Chmod,
     Call::Close,
@@ -47,6 +55,8 @@ const CALLS: [Call; 17] = [
     Call::Fsync,
     Call::Link,
     Call::List,
+    Call::Lock,
+    Call::Mkdir,
     Call::Punch,
     Call::Read,
     Call::Rename,
@@ -55,6 +65,7 @@ const CALLS: [Call; 17] = [
     Call::Stat,
     Call::SyncDirectory,
     Call::Truncate,
+    Call::Unlink,
     Call::Utime,
 ];
 
@@ -156,6 +167,22 @@ impl<'a> File<'a> {
             Call::Fsync => self.writer().await?.fsync().await?,
             Call::Link => _ = client.link(&ROOT, ino, &self.new_name()).await?,
             Call::List => _ = client.readdir(&ROOT, self.at.base, 0, 10).await?,
+            Call::Lock => {
+                let lock = FileLock {
+                    first: 0,
+                    last: 0,
+                    exclusive: true,
+                };
+                client
+                    .lock(ino, LockOwner { owner: 1, pid: 1 }, lock, None)
+                    .await?;
+                client.unlock(ino, 1, 0, 0).await;
+            }
+            Call::Mkdir => {
+                let at = self.new_name();
+                client.mkdir(&ROOT, &at, 0o755).await?;
+                client.rmdir(&ROOT, &at).await?;
+            }
             Call::Punch => {
                 self.writer().await?.punch(0..10).await?;
                 self.contents.iter_mut().take(10).for_each(|byte| *byte = 0);
@@ -177,6 +204,11 @@ impl<'a> File<'a> {
                 self.contents.pop();
                 self.setattr(SetAttr::size(self.contents.len() as u64))
                     .await?;
+            }
+            Call::Unlink => {
+                let at = self.new_name();
+                client.link(&ROOT, ino, &at).await?;
+                client.unlink(&ROOT, &at).await?;
             }
             Call::Utime => {
                 self.has_explicit_mtime = true;

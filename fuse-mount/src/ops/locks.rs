@@ -72,6 +72,8 @@ impl State {
         waits: Option<&Ticket>,
     ) -> Result<(), Errno> {
         let (ino, lock) = (file.ino, wanted_lock.lock);
+        // Releasing or downgrading a lock can wait for the files that were closed.
+        self.deferred.expedite();
         let unlock = || self.client.unlock(ino, by.owner, lock.first, lock.last);
         if wanted_lock.unlocks {
             unlock().await;
@@ -196,6 +198,7 @@ impl State {
 
     /// Releases all of an owner's locks on a file.
     pub(crate) async fn unlock_all(&self, ino: Ino, owner: u64) {
+        self.deferred.expedite();
         self.client.unlock(ino, owner, 0, FLOCK).await;
     }
 }
