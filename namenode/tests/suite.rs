@@ -144,6 +144,9 @@ mod accounts;
 #[path = "suite/levels.rs"]
 mod levels;
 
+#[path = "suite/reclaim.rs"]
+mod reclaim;
+
 #[path = "suite/restore.rs"]
 mod restore;
 

@@ -232,18 +232,27 @@ fn locks_on_other_ranges_are_no_conflict() -> Result<()> {
 
 #[test]
 fn delegated_operations_survive_unless_the_directory_has_changed() -> Result<()> {
-    for is_changed in [false, true] {
+    for event in ["nothing", "mkdir", "write", "snapshot"] {
+        let is_changed = event != "nothing";
         run(4, SOFT, async |scene| {
             let dir = scene.mount.mkdir(&ROOT, &in_root("d"), 0o755).await?.ino;
             let log = scene.create(&child(dir, "log"), "1").await?;
+            log.flush().await?;
             scene.publish(dir, "early").await?;
             scene.mount.settle_closed().await?;
             scene.cut(true);
             scene.publish(dir, "late").await?;
             scene.await_expiry().await?;
             assert_eq!(scene.read(&child(dir, "early")).await?, "whole");
-            if is_changed {
-                scene.other.mkdir(&ROOT, &child(dir, "new"), 0o755).await?;
+            let other = &scene.other;
+            match event {
+                "mkdir" => drop(other.mkdir(&ROOT, &child(dir, "new"), 0o755).await?),
+                "write" => {
+                    let early = other.lookup(&ROOT, &child(dir, "early"), false).await?;
+                    other.open_write(&ROOT, early.ino).await?.close().await?;
+                }
+                "snapshot" => drop(other.create_snapshot(&ROOT, dir, b"s").await?),
+                _ => {}
             }
             scene.reconnect().await?;
             assert_eq!(scene.mount.settle_closed().await.is_err(), is_changed);

@@ -291,7 +291,7 @@ fn with_maildir(test: impl AsyncFnOnce(&World, &Maildir, &Client) -> Result<()>)
 }
 
 #[test]
-fn a_rename_does_not_block_its_caller_and_adds_no_command() -> Result<()> {
+fn a_rename_does_not_block_its_caller_and_adds_one_command() -> Result<()> {
     with_maildir(async |_, maildir, other| {
         let (ways, client) = ([Method::Rename; 20], &maildir.client);
         let (began_ns, commands) = (maildir.io.mono_ns(), client.traffic().commands);
@@ -301,8 +301,28 @@ fn a_rename_does_not_block_its_caller_and_adds_no_command() -> Result<()> {
         ensure!(maildir.io.mono_ns() == began_ns, "the caller waited");
         // The other client's recall waits for all of them.
         ensure!(maildir.check(other, &ways).await? == ways.len());
-        // A create, a commit and a rename for each file, and the return of the delegations.
-        assert_eq!(client.traffic().commands - commands, 3 * 20 + 1);
+        // A create, a commit and a rename for each file, and the return of the delegations. The files
+        // behind the first rename are also prepared.
+        assert_eq!(client.traffic().commands - commands, 3 * 20 + 1 + 19);
+        Ok(())
+    })
+}
+
+#[test]
+fn files_behind_a_waiting_rename_are_stored_and_freed_after_a_crash() -> Result<()> {
+    with_maildir(async |world, maildir, other| {
+        let (ways, client) = ([Method::Rename; 10], &maildir.client);
+        let (inodes, bytes) = (other.statfs().await?.inodes, client.traffic().written_bytes);
+        for (step, way) in ways.iter().enumerate() {
+            let release_ms = if step == 0 { 60_000 } else { 0 };
+            maildir.publish(step, *way, release_ms).await?;
+        }
+        maildir.io.sleep(Duration::from_millis(500)).await;
+        ensure!(client.traffic().written_bytes - bytes >= 9 * 3000);
+        world.crash("user");
+        ensure!(maildir.check(other, &ways).await? == 0);
+        world.node("other").sleep(Duration::from_secs(630)).await;
+        assert_eq!(other.statfs().await?.inodes, inodes + 1);
         Ok(())
     })
 }

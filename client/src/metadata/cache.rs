@@ -327,7 +327,6 @@ impl Hooks for Cache {
         for file in files {
             self.revoked.insert(Claim::Lease(file), epoch, seq);
             self.leases.take_spare(file);
-            self.delegations.first_blocks.forget(file);
             if self.closes.end(file, u64::MAX).is_some() {
                 self.closes.note_loss(file);
             }
@@ -339,7 +338,8 @@ impl Hooks for Cache {
             self.revoked.insert(Claim::Delegations, epoch, seq);
             self.delegations.lose();
         }
-        // Other clients may have changed the attributes of files.
+        // Other clients may have changed the attributes of files, and the NameNode may have freed empty blocks.
+        self.delegations.first_blocks.blocks.clear();
         self.delegations.evict_all();
         self.was_reclaimed = true;
         self.recalled.notify_one();

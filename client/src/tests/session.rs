@@ -200,7 +200,19 @@ fn command_that_was_sent_under_a_lost_session_fails_and_later_ones_do_not() {
         assert_eq!(error.errno(), errno::EIO);
         create(&client, "b").await;
         assert_ne!(client.session(), lost);
-        assert_eq!(fake.state().log.len(), 1);
+        // The fake cannot reclaim a session.
+        let log = fake.state().log.clone();
+        assert!(
+            matches!(
+                log[..],
+                [
+                    Op::ReclaimSession { .. },
+                    Op::CloseSession,
+                    Op::Create { .. }
+                ]
+            ),
+            "{log:?}"
+        );
     });
 }
 

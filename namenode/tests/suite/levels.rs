@@ -205,6 +205,22 @@ fn level_1_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
 }
 
 #[test]
+fn level_2_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
+    let mut log = old_store(2).configured(1).log;
+    let mut c = replay(2, &log);
+    c.activate_leader();
+    let mut a = c.client("a");
+    c.ok(&mut a, create_with(1, "f", true, true, 0));
+    assert_eq!(c.err(&mut a, cmd("prepare_file", 99, "", [])), "EOPNOTSUPP");
+    c.pass(13);
+    let mut temporary = c.client("t");
+    let reclaim = crate::reclaim::reclaim(&a, 2, 2);
+    assert_eq!(c.err(&mut temporary, reclaim), "EOPNOTSUPP");
+    log.append(&mut c.log);
+    assert_eq!(replay(2, &log).sessions(), [temporary.session]);
+}
+
+#[test]
 fn the_level_waits_for_every_namenode() {
     let mut c = replay(0, &old_store(0).configured(1).log);
     c.feed("becomes_leader", vec![list([i(1), i(9)])]);

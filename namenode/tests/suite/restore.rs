@@ -16,7 +16,7 @@ pub fn by_leader(c: &mut Driver, op: &str, base: i64, args: Value) {
 }
 
 /// Takes the present state for a backup and restores it. Returns the first ID that a lost history would assign.
-fn restore(c: &mut Driver, age: i64) -> i64 {
+pub fn restore(c: &mut Driver, age: i64) -> i64 {
     let next = c.column("counter", 0)[0];
     by_leader(
         c,

@@ -596,6 +596,7 @@ fn an_open_orphan_goes_when_its_session_ends() {
         c.renew(&a, &[f]);
         c.pass(3);
     }
+    c.feed("conn_closed", vec![Value::addr("a")]);
     c.pass(7);
     assert_eq!(
         (c.sessions(), c.attr_of(f).unwrap().nlink),

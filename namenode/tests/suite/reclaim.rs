@@ -1,0 +1,77 @@
+//! Which sessions can be reclaimed, and by whom. `tests/simulation/outages.rs` tests what they get back.
+
+use crate::driver::*;
+use crate::restore::{by_leader, restore};
+
+pub fn reclaim(expired: &Client, answered: i64, sent: i64) -> Command {
+    cmd(
+        "reclaim_session",
+        0,
+        "",
+        [expired.session, answered, sent].map(i),
+    )
+}
+
+/// A client that has sent one command, which took a lease.
+fn writer() -> (Driver, Client) {
+    let (mut c, mut a) = Driver::with_client(3);
+    c.ok(&mut a, create_with(1, "f", true, true, 0));
+    (c, a)
+}
+
+#[test]
+fn a_command_that_was_sent_before_the_reclaim_cannot_run_after_it() {
+    let (mut c, a) = writer();
+    c.pass(13);
+    let temporary = &mut c.client("t");
+    for (answered, sent) in [(2, 2), (1, i64::MAX)] {
+        assert_eq!(c.err(temporary, reclaim(&a, answered, sent)), "ENOENT");
+    }
+    let reply = c.ok(temporary, reclaim(&a, 1, 2));
+    assert_eq!(reply[1], list([i(2), none(), none(), b(false)]));
+    assert_eq!(c.column("lease", 1), [a.session]);
+    assert_eq!(c.err(temporary, reclaim(&a, 1, 2)), "ENOENT");
+    assert_eq!(c.send(&a, 2, 1, &unlink(1, "f")), None);
+    assert!(c.send(&a, 3, 2, &unlink(1, "f")).unwrap().is_ok());
+}
+
+#[test]
+fn another_certificate_cannot_reclaim_a_session() {
+    let mut c = Driver::new(3);
+    c.arrival += 1;
+    let hello = vec![
+        i(c.arrival),
+        overlog::Value::addr("z"),
+        i(0),
+        i(78),
+        s("z"),
+        i(7),
+    ];
+    c.feed("hello_client", hello);
+    c.pass(13);
+    let args = [c.column("expired_session", 0)[0], 0, 0].map(i);
+    let temporary = &mut c.client("t");
+    assert_eq!(
+        c.err(temporary, cmd("reclaim_session", 0, "", args)),
+        "ENOENT"
+    );
+}
+
+#[test]
+fn only_a_timeout_is_recorded_and_only_for_a_day_or_until_a_restore() {
+    let (mut c, a) = writer();
+    by_leader(&mut c, "expire", a.session, none());
+    assert!(c.sessions().is_empty() && c.rows("expired_session").is_empty());
+    for is_restored in [false, true] {
+        let (mut c, _) = writer();
+        c.pass(13);
+        assert_eq!(c.rows("expired_claim").len(), 1);
+        if is_restored {
+            restore(&mut c, 1);
+        } else {
+            (c.wall, c.mono) = (c.wall + 86_400 * SECOND, c.mono + 86_400 * SECOND);
+            c.pass(2);
+        }
+        assert!(c.rows("expired_claim").is_empty() && c.rows("expired_session").is_empty());
+    }
+}
