@@ -2,8 +2,9 @@
 
 usage: workloads.py run|verify NAME STATE DIR [DIR]
 
-`run` works in DIR until STATE/stop exists, and prints a line for each round. It keeps what the result must be in
-STATE, which is on a local disk. `verify` compares the two. A second DIR is the same directory on another mount.
+`run` works in DIR until STATE/stop exists, and prints a line for each round. The second round waits for
+STATE/start. It keeps what the result must be in STATE, which is on a local disk.
+`verify` compares the two. A second DIR is the same directory on another mount.
 """
 
 import fcntl
@@ -22,7 +23,9 @@ from pathlib import Path
 
 def sh(script: str) -> str:
     """Runs a script in the working directory, and returns its output."""
-    done = subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(
+        ["sh", "-euc", script], stdout=subprocess.PIPE, text=True, check=False
+    )
     if done.returncode:
         sys.exit(f"exit code {done.returncode} from {script}: {done.stdout}")
     return done.stdout.strip()
@@ -57,6 +60,9 @@ class Workload:
             (self.state / "rounds").write_text(str(number))
             print("round", number, flush=True)
             time.sleep(0.5)
+            # The others may still be setting up.
+            while not (self.state / "start").exists():
+                time.sleep(0.5)
 
     def completed(self) -> int:
         return int((self.state / "rounds").read_text())
@@ -71,33 +77,53 @@ class Workload:
 class Postgres(Workload):
     """Transactions in one database and repeated bulk loads in another. It ends without a checkpoint."""
 
+    # A tenth of pgbench's smallest scale.
+    ACCOUNTS = """insert into pgbench_branches values (1, 0);
+        insert into pgbench_accounts select generate_series(1, 100000, 10), 1, 0"""
+
     @contextmanager
     def server(self) -> Iterator[None]:
         log = self.state / "log"
-        os.environ["PATH"] = f"{max(Path('/usr/lib/postgresql').glob('*/bin'))}:{os.environ['PATH']}"
-        os.environ.update(PGDATA=str(self.dirs[0] / "data"), PGHOST=str(self.state), PGDATABASE="postgres")
-        options = f"-h '' -k {self.state} -c shared_buffers=4MB -c max_wal_size=48MB -c restart_after_crash=off"
+        os.environ["PATH"] = (
+            f"{max(Path('/usr/lib/postgresql').glob('*/bin'))}:{os.environ['PATH']}"
+        )
+        os.environ.update(
+            PGDATA=str(self.dirs[0] / "data"),
+            PGHOST=str(self.state),
+            PGDATABASE="postgres",
+        )
+        options = f"-h '' -k {self.state} -c shared_buffers=4MB -c max_wal_size=32MB -c restart_after_crash=off"
         try:
-            sh(f'[ -d data ] || initdb --data-checksums --auth=trust; pg_ctl start -t 600 -l {log} -o "{options}"')
+            sh(
+                f'[ -d data ] || initdb -k -A trust --wal-segsize=1; pg_ctl start -t 600 -l {log} -o "{options}"'
+            )
             yield
-            expect(sh(f"grep -E 'ERROR|PANIC|WARNING' {log} | grep -v 'autovacuum' || true"), "")
+            expect(
+                sh(
+                    f"grep -E 'ERROR|PANIC|WARNING' {log} | grep -v 'autovacuum' || true"
+                ),
+                "",
+            )
             sh("pg_ctl stop -t 600 -m immediate")
         finally:
             print(sh(f"tail {log} || true"), file=sys.stderr)
 
     def run(self) -> None:
         with self.server():
-            sh("pgbench -q -i")
+            sh(f"pgbench -i -I dtp; psql -c '{self.ACCOUNTS}'")
             for number in self.rounds():
                 sh("pgbench -n -c 4 -t 10")
-                if number % 5 == 0:
+                if number % 20 == 0:
                     sh("pgbench -q -i template1")
 
     def verify(self) -> None:
         with self.server():
             sh("pg_amcheck --install-missing --heapallindexed --all")
-            balanced = "sum(delta) = (select sum(abalance) from pgbench_accounts)"
-            expect(sh(f"psql -Atc 'select count(*), {balanced} from pgbench_history'"), f"{40 * self.completed()}|t")
+            balanced = "coalesce(sum(delta) filter (where aid % 10 = 1), 0) = (select sum(abalance) from pgbench_accounts)"
+            expect(
+                sh(f"psql -Atc 'select count(*), {balanced} from pgbench_history'"),
+                f"{40 * self.completed()}|t",
+            )
 
 
 def insert_rows(path: Path) -> None:
@@ -121,7 +147,9 @@ class Sqlite(Workload):
     def run(self) -> None:
         for mode in self.MODES:
             with closing(sqlite3.connect(mode)) as db:
-                db.executescript(f"pragma journal_mode={mode}; create table t(x); create index i on t(x)")
+                db.executescript(
+                    f"pragma journal_mode={mode}; create table t(x); create index i on t(x)"
+                )
         paths = [self.dirs[at] / mode for mode in self.MODES for at in (0, -1)]
         with ProcessPoolExecutor(len(paths)) as pool:
             for _ in self.rounds():
@@ -131,12 +159,17 @@ class Sqlite(Workload):
         for mode in self.MODES:
             with closing(sqlite3.connect(mode)) as db:
                 expect(db.execute("pragma integrity_check").fetchall(), [("ok",)])
-                expect(db.execute("select count(*) from t").fetchone(), (10 * self.completed(),))
+                expect(
+                    db.execute("select count(*) from t").fetchone(),
+                    (10 * self.completed(),),
+                )
 
 
 class Git(Workload):
     def run(self) -> None:
-        sh("git init -q -b main repo; cd repo; git config user.name test; git config user.email test@example.com")
+        sh(
+            "git init -q -b main repo; cd repo; git config user.name test; git config user.email test@example.com"
+        )
         for number in self.rounds():
             for top in Path("repo"), self.state / "tree":
                 change_tree(top, number)
@@ -146,7 +179,10 @@ class Git(Workload):
 
     def verify(self) -> None:
         sh(f"git -C repo fsck --strict; diff -r -x .git repo {self.state}/tree")
-        expect(sh("cd repo; git status --porcelain; git rev-list --count HEAD"), str(self.completed()))
+        expect(
+            sh("cd repo; git status --porcelain; git rev-list --count HEAD"),
+            str(self.completed()),
+        )
 
 
 class Rsync(Workload):
@@ -199,7 +235,10 @@ class Python(Workload):
                 expect(Path.cwd(), self.dirs[0])
 
     def verify(self) -> None:
-        expect(Path("log").read_text().split(), [str(n) for n in range(8 * self.completed())])
+        expect(
+            Path("log").read_text().split(),
+            [str(n) for n in range(8 * self.completed())],
+        )
         expect(os.listdir(), ["log"])
 
 
@@ -220,8 +259,19 @@ class Container(Workload):
         done"""
 
     def run(self) -> None:
-        command = ["unshare", "--mount", "--pid", "--net", "--fork", "sh", "-euc", self.START]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as container:
+        command = [
+            "unshare",
+            "--mount",
+            "--pid",
+            "--net",
+            "--fork",
+            "sh",
+            "-euc",
+            self.START,
+        ]
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as container:
             assert container.stdin and container.stdout
             for number in self.rounds():
                 print(number, file=container.stdin, flush=True)
@@ -230,13 +280,18 @@ class Container(Workload):
         expect(container.returncode, 0)
 
     def verify(self) -> None:
-        expect(Path("inner/log").read_text().split(), [str(n + 1) for n in range(self.completed())])
+        expect(
+            Path("inner/log").read_text().split(),
+            [str(n + 1) for n in range(self.completed())],
+        )
         expect(sh("cat config; find volume -type f"), str(self.completed()))
 
 
 def main() -> None:
     action, name, state, *dirs = sys.argv[1:]
-    kind = next(kind for kind in Workload.__subclasses__() if kind.__name__.lower() == name)
+    kind = next(
+        kind for kind in Workload.__subclasses__() if kind.__name__.lower() == name
+    )
     os.makedirs(dirs[0], exist_ok=True)
     if kind is not Container:
         nobody = 65534

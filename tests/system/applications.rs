@@ -118,8 +118,10 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
     let mut mounts = [attach("a")?, attach("b")?, attach("c")?];
     env.sh(&env.path("."), "chmod 755 .")?;
     let mut workloads = launch(&env, "run", None)?;
+    let launched = Instant::now();
     let mut work = || {
         await_progress(&mut workloads)?;
+        env.sh(&env.path("state"), "for d in *; do touch $d/start; done")?;
         let (began, mut numbers) = (Instant::now(), Numbers(1));
         for (count, &fault) in faults.iter().cycle().enumerate() {
             if count >= faults.len() && began.elapsed() >= duration {
@@ -129,7 +131,7 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
             let hogs = hogs * ((count % faults.len() + count / faults.len()) % 2);
             println!(
                 "{:.0?}: {fault:?} with {hogs} busy processes",
-                began.elapsed()
+                launched.elapsed()
             );
             let _hogs = (0..hogs).map(hog).collect::<Result<Vec<_>>>()?;
             inject(&mut cluster, &mounts[0], fault, numbers.below(3) as usize)?;
@@ -145,7 +147,8 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
         "{log:#?}"
     );
     println!(
-        "{:?}",
+        "{:.0?}: {:?}",
+        launched.elapsed(),
         Vec::from_iter(workloads.iter().map(|workload| workload.stdout().pop()))
     );
     mounts.iter_mut().try_for_each(|mount| mount.stop(MINUTE))?;
