@@ -146,7 +146,7 @@ fn buffered_writes_and_locks_survive_readers_snapshots_and_restarts() -> Result<
             match event {
                 "long" => scene.sleep(400).await,
                 "read" => ensure!(scene.read(&in_root("log")).await? == "1"),
-                "snapshot" => drop(scene.other.create_snapshot(&ROOT, Ino::ROOT, b"s").await?),
+                "snapshot" => _ = scene.other.create_snapshot(&ROOT, Ino::ROOT, b"s").await?,
                 "restart" => {
                     scene.cluster.crash_namenode();
                     scene.cluster.start_namenode().await?;
@@ -191,7 +191,7 @@ fn a_conflict_fails_only_its_own_file() -> Result<()> {
                     Ok(())
                 ),
                 "open" => other.open_write(&ROOT, file).await?.close().await?,
-                "truncate" => drop(other.setattr(&ROOT, &inode(file), SetAttr::size(0)).await?),
+                "truncate" => _ = other.setattr(&ROOT, &inode(file), SetAttr::size(0)).await?,
                 _ => {
                     ensure!(lock(other, file, 0).await?);
                     other.unlock(file, 1, 0, 0).await;
@@ -246,12 +246,12 @@ fn delegated_operations_survive_unless_the_directory_has_changed() -> Result<()>
             assert_eq!(scene.read(&child(dir, "early")).await?, "whole");
             let other = &scene.other;
             match event {
-                "mkdir" => drop(other.mkdir(&ROOT, &child(dir, "new"), 0o755).await?),
+                "mkdir" => _ = other.mkdir(&ROOT, &child(dir, "new"), 0o755).await?,
                 "write" => {
                     let early = other.lookup(&ROOT, &child(dir, "early"), false).await?;
                     other.open_write(&ROOT, early.ino).await?.close().await?;
                 }
-                "snapshot" => drop(other.create_snapshot(&ROOT, dir, b"s").await?),
+                "snapshot" => _ = other.create_snapshot(&ROOT, dir, b"s").await?,
                 _ => {}
             }
             scene.reconnect().await?;
