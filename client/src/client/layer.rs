@@ -52,7 +52,7 @@ impl Client {
         })
     }
 
-    /// The current session ID, which changes if the session expires. 0 for an observer.
+    /// The current session ID, which changes if the session expires and cannot be reclaimed. 0 for an observer.
     #[doc(hidden)]
     pub fn session(&self) -> SessionId {
         self.own.meta.session.id()

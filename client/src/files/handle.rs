@@ -24,8 +24,8 @@ use tokio::sync::OwnedRwLockWriteGuard;
 ///
 /// # Errors
 /// Write errors are sticky: every later write, sync and close fails, even through new opens, until all opens are
-/// closed. Losing the session while holding the lease is sticky too, but does not affect new opens. Methods that change
-/// the file can also fail like [`write_at`](FileWriter::write_at).
+/// closed. A lease that cannot be reclaimed after an outage is a sticky error too, but does not affect new opens.
+/// Methods that change the file can also fail like [`write_at`](FileWriter::write_at).
 #[derive(Clone)]
 pub struct FileWriter {
     pub(super) open: Arc<OpenWriter>,

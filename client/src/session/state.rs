@@ -358,6 +358,7 @@ impl<H: Hooks> State<H> {
     pub(super) fn reclaim_request(&self) -> Op {
         Op::ReclaimSession {
             session: self.session,
+            nonce: self.nonce,
             answered: self.early.last().copied().unwrap_or(self.acked),
             sent: self.next_seq - 1,
         }

@@ -21,6 +21,11 @@ fn check_number(number: u64) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A nonce proves ownership of a session and tables can be queried, so the rules get only its digest.
+pub(super) fn nonce_digest(nonce: u64) -> u64 {
+    digest_number(&nonce.to_le_bytes())
+}
+
 /// A client's hello as the event `hello_client`.
 ///
 /// # Errors
@@ -37,8 +42,7 @@ pub fn client(
     p.uint(arrival)
         .conn(conn)
         .uint(session)
-        // The nonce proves ownership of the session and tables can be queried, so store only its digest.
-        .uint(digest_number(&nonce.to_le_bytes()))
+        .uint(nonce_digest(nonce))
         .text(name.as_bytes())
         .uint(badge);
     bounded(p)

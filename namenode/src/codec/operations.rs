@@ -3,6 +3,7 @@
 use super::encode::{Encoder, InodeMap, variant_name, word};
 use super::errno;
 use super::error::RulesMismatch;
+use super::hello::nonce_digest;
 use super::packer::{Packer, out_of_range};
 use boomfs_wire::{Failure, Op, ReadOp};
 use overlog::ast::Item;
@@ -10,6 +11,7 @@ use overlog::expr::{Env, NoVars, eval, stored};
 use overlog::functions::Function;
 use overlog::ir::{Expr, HeadArg, Rule, Type, VarId};
 use overlog::{CompileOptions, Value, compile};
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -164,10 +166,32 @@ pub(crate) fn internal(why: impl std::fmt::Display) -> Failure {
     errno::failure(errno::EIO, message)
 }
 
+fn without_secrets(op: &Op) -> Cow<'_, Op> {
+    match *op {
+        Op::ReclaimSession {
+            session,
+            nonce,
+            answered,
+            sent,
+        } => Cow::Owned(Op::ReclaimSession {
+            session,
+            nonce: nonce_digest(nonce),
+            answered,
+            sent,
+        }),
+        _ => Cow::Borrowed(op),
+    }
+}
+
 impl Call {
     /// Binds a command. `inodes` is present if the client has a restricted certificate.
     pub fn command(op: &Op, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
-        let bind = |op: &Op| Call::bind(Encoder::run(op, inodes)?, inodes.is_some());
+        let bind = |op: &Op| {
+            Call::bind(
+                Encoder::run(&*without_secrets(op), inodes)?,
+                inodes.is_some(),
+            )
+        };
         let mut call = bind(op)?;
         if let Op::Once { command, .. } = op {
             let malformed = || errno::failure(errno::EINVAL, "the wrapped command is malformed");

@@ -214,7 +214,7 @@ fn level_2_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
     assert_eq!(c.err(&mut a, cmd("prepare_file", 99, "", [])), "EOPNOTSUPP");
     c.pass(13);
     let mut temporary = c.client("t");
-    let reclaim = crate::reclaim::reclaim(&a, 2, 2);
+    let reclaim = crate::reclaim::reclaim(&c, &a, 2, 2);
     assert_eq!(c.err(&mut temporary, reclaim), "EOPNOTSUPP");
     log.append(&mut c.log);
     assert_eq!(replay(2, &log).sessions(), [temporary.session]);

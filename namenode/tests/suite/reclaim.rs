@@ -3,12 +3,12 @@
 use crate::driver::*;
 use crate::restore::{by_leader, restore};
 
-pub fn reclaim(expired: &Client, answered: i64, sent: i64) -> Command {
+pub fn reclaim(c: &Driver, expired: &Client, answered: i64, sent: i64) -> Command {
     cmd(
         "reclaim_session",
         0,
         "",
-        [expired.session, answered, sent].map(i),
+        [expired.session, c.nonces[&expired.session], answered, sent].map(i),
     )
 }
 
@@ -25,12 +25,14 @@ fn a_command_that_was_sent_before_the_reclaim_cannot_run_after_it() {
     c.pass(13);
     let temporary = &mut c.client("t");
     for (answered, sent) in [(2, 2), (1, i64::MAX)] {
-        assert_eq!(c.err(temporary, reclaim(&a, answered, sent)), "ENOENT");
+        assert_eq!(c.err(temporary, reclaim(&c, &a, answered, sent)), "ENOENT");
     }
-    let reply = c.ok(temporary, reclaim(&a, 1, 2));
+    let wrong_nonce = cmd("reclaim_session", 0, "", [a.session, 5, 1, 2].map(i));
+    assert_eq!(c.err(temporary, wrong_nonce), "ENOENT");
+    let reply = c.ok(temporary, reclaim(&c, &a, 1, 2));
     assert_eq!(reply[1], list([i(2), none(), none(), b(false)]));
     assert_eq!(c.column("lease", 1), [a.session]);
-    assert_eq!(c.err(temporary, reclaim(&a, 1, 2)), "ENOENT");
+    assert_eq!(c.err(temporary, reclaim(&c, &a, 1, 2)), "ENOENT");
     assert_eq!(c.send(&a, 2, 1, &unlink(1, "f")), None);
     assert!(c.send(&a, 3, 2, &unlink(1, "f")).unwrap().is_ok());
 }
@@ -49,7 +51,7 @@ fn another_certificate_cannot_reclaim_a_session() {
     ];
     c.feed("hello_client", hello);
     c.pass(13);
-    let args = [c.column("expired_session", 0)[0], 0, 0].map(i);
+    let args = [c.column("expired_session", 0)[0], 78, 0, 0].map(i);
     let temporary = &mut c.client("t");
     assert_eq!(
         c.err(temporary, cmd("reclaim_session", 0, "", args)),

@@ -715,6 +715,8 @@ pub enum Op {
     ReclaimSession {
         /// The expired session.
         session: crate::SessionId,
+        /// The nonce with which it was opened.
+        nonce: u64,
         /// The highest sequence number that has had a reply in it.
         answered: u64,
         /// The highest sequence number that was sent in it. The session continues after this one.

@@ -6,6 +6,7 @@ use boomfs_wire::Reclaimed;
 pub fn messages(book: &mut Book) {
     let op = Op::ReclaimSession {
         session: SessionId(1),
+        nonce: 9,
         answered: 2,
         sent: 4,
     };
