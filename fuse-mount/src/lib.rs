@@ -44,6 +44,7 @@ mod stats;
 mod substitutes;
 mod syncfs;
 mod unreleased;
+mod watchdog;
 
 #[doc(hidden)]
 pub use self::{

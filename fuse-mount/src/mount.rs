@@ -10,6 +10,7 @@ use crate::flags::{self, Flags};
 use crate::preflight::{self, BLOCK_FSTYPE, FSTYPE, detach, is_root};
 use crate::state::State;
 use crate::syncfs::{self, LoopDevice};
+use crate::watchdog::Watchdog;
 use crate::{flush, mountinfo};
 use boomfs_client::Client;
 use boomfs_io::watch;
@@ -246,13 +247,18 @@ impl Mount {
     /// requests at that point.
     fn watch_end(&self, session: BackgroundSession, sender: watch::Sender<bool>) -> io::Result<()> {
         let state = self.state.clone();
-        let path = self.path.clone();
+        let (path, device) = (self.path.clone(), self.device.clone());
         std::thread::Builder::new()
             .name("boomfs-mount".into())
             .spawn(move || {
+                let watchdog = device.as_deref().map(Watchdog::start);
+                if let Some(Err(error)) = &watchdog {
+                    tracing::debug!(%error, "cannot start the watchdog");
+                }
                 if let Err(error) = session.join() {
                     tracing::warn!(path = %path.display(), %error, "the FUSE session ended with an error");
                 }
+                drop(watchdog);
                 state.end();
                 let runtime = state.runtime.clone();
                 runtime.spawn(boomfs_io::boxed(async move {

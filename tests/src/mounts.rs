@@ -79,6 +79,12 @@ impl<'a> Mounts<'a> {
         (0..self.cluster.datanodes()).try_for_each(|at| self.cluster.kill_datanode(at))
     }
 
+    /// The ID of a mount process.
+    pub fn pid(&self, at: usize) -> Result<u32> {
+        let process = self.processes.get(at).and_then(Option::as_ref);
+        Ok(process.context("it does not run")?.pid())
+    }
+
     /// Sends a signal to a mount process.
     pub fn signal(&self, at: usize, signal: rustix::process::Signal) -> Result<()> {
         let process = self.processes.get(at).and_then(Option::as_ref);

@@ -117,3 +117,25 @@ fn opening_a_file_that_keeps_being_removed_or_replaced_never_fails() -> Result<(
     }
     up.stop()
 }
+
+/// The invalidation waits for a page lock, which a read holds while the DataNode is paused.
+#[test]
+fn a_mount_that_is_killed_during_an_invalidation_releases_its_callers() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
+    let sh = |script: &str| env.sh(&env.path("."), script);
+    sh("head -c 2M /dev/urandom >mount-0/f; sync mount-0/f")?;
+    mounts.cluster.pause_datanode(0, true)?;
+    let script = format!(
+        "await_page() {{ until grep -qsE 'folio|page' /proc/$1/task/*/wchan; do sleep 0.1; done; }}
+        exec 7<mount-1/f; cat <&7 >/dev/null & reader=$!
+        await_page $reader; truncate -s 1M mount-0/f
+        flock 7 & exec 7<&-
+        await_page {0}; kill -9 {0}; wait $reader || echo failed; wait",
+        mounts.pid(1)?
+    );
+    assert_eq!(sh(&script)?, "failed\n");
+    mounts.kill(1)?;
+    mounts.stop()
+}
