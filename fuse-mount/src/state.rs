@@ -13,9 +13,8 @@ use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::lock_grants::LockGrants;
 use crate::notify::Notify;
-use crate::pending_writes::PendingWrites;
+use crate::pending::Pending;
 use crate::prefetch::{Fetched, Prefetched, Touched};
-use crate::removals::Removals;
 use crate::requests::Requests;
 use crate::retries::Retries;
 use crate::scans::Scans;
@@ -26,6 +25,7 @@ use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::collections::HashMap;
 use std::ffi::OsStr;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -47,7 +47,7 @@ pub(crate) struct State {
     pub dentries: Dentries,
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
-    pub writes: PendingWrites,
+    pub writes: Pending<(Ino, Range<u64>)>,
     pub releasing: Releasing,
     pub deferred: DeferredFlushes,
     pub dirs: Handles<OpenDir>,
@@ -59,7 +59,9 @@ pub(crate) struct State {
     pub lock_grants: LockGrants,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
-    pub removals: Removals,
+    /// The files that this mount is unlinking or replacing; the kernel allows one such call per file. An open that
+    /// overlaps it may find that its name is gone, although the kernel's entry was current.
+    pub removals: Pending<Option<Ino>>,
     pub retries: Retries,
     /// The parent of each directory at the last search for a file handle. These are hints, verified before use.
     pub parents: Mutex<HashMap<Ino, Ino>>,
@@ -90,7 +92,7 @@ impl State {
             dentries: Dentries::new(ttl),
             substitutes: Substitutes::default(),
             files: Handles::default(),
-            writes: PendingWrites::default(),
+            writes: Pending::new(),
             releasing: Releasing::default(),
             deferred: DeferredFlushes::default(),
             dirs: Handles::default(),
@@ -101,7 +103,7 @@ impl State {
             lock_grants: LockGrants::default(),
             unreleased: Unreleased::default(),
             requests,
-            removals: Removals::default(),
+            removals: Pending::new(),
             retries: Retries::default(),
             parents: Mutex::default(),
             notify: Notify::new(inodes),

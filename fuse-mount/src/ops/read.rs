@@ -11,6 +11,7 @@ use crate::state::{State, failed_inode};
 use boomfs_client::{Error, Ino};
 use bytes::Bytes;
 use fuser::Errno;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// A request is assumed to reach the mount within this time after the kernel has queued it.
@@ -40,7 +41,12 @@ impl State {
             }
         }
         let requested = offset..offset + u64::from(size);
-        let wait_for_write = async || is_cached && self.writes.wait(file.ino, &requested).await;
+        // The kernel copies a write into its pages, unlocks them, and then sends the request. If they are invalidated
+        // before the reply, a read would fill them with the old contents, and those would stay cached.
+        let overlaps = |(ino, written): &(Ino, Range<u64>)| {
+            *ino == file.ino && written.start < requested.end && requested.start < written.end
+        };
+        let wait_for_write = async || is_cached && self.writes.wait(overlaps).await;
         loop {
             while wait_for_write().await {}
             let before = self.inodes.kernel_size(file.ino);

@@ -179,7 +179,7 @@ impl State {
     pub(super) async fn check_open(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
         let checked = self.check_open_once(ticket, ino).await;
         if matches!(checked, Err(Errno::ESTALE)) {
-            self.removals.wait(ino).await;
+            self.removals.wait(|file| *file == Some(ino)).await;
             if self.inodes.is_kept(ino) {
                 return Box::pin(self.check_open_once(ticket, ino)).await;
             }
