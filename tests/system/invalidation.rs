@@ -52,8 +52,13 @@ fn a_lookup_that_times_out_keeps_nested_mounts() -> Result<()> {
 #[test]
 fn a_bound_file_outlives_its_name_until_it_is_unmounted() -> Result<()> {
     require_fuse!();
+    replace_and_remove_bound_files("attr_timeout=1")?;
+    replace_and_remove_bound_files("attr_timeout=0")
+}
+
+fn replace_and_remove_bound_files(option: &str) -> Result<()> {
     let env = test_env()?;
-    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", option])?;
     let sh = |script| env.sh(&env.path("."), script);
     let await_inodes = |count| {
         eventually(MINUTE, "the removal of inodes", || {

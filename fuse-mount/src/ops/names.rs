@@ -283,7 +283,12 @@ impl State {
             return Err(Errno::EINVAL);
         }
         let (caller, from, to) = (&caller, &from, &to);
-        let replaced = self.dentries.target(to);
+        let mut replaced = self.dentries.target(to);
+        // Without a cache timeout, no names are recorded.
+        if self.ttl.is_zero() && !no_replace && !exchange {
+            let found = Box::pin(self.client.lookup(&Caller::CHECKED, to, false)).await;
+            replaced = found.ok().map(|attr| attr.ino);
+        }
         let _removal = self.removals.begin(replaced);
         let change = |client: Client| async move {
             match whiteout {
