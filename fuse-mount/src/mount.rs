@@ -173,7 +173,7 @@ impl Mount {
             .connect(session.notifier())
             .and_then(|()| mount.watch_end(session, sender));
         started.map_err(|why| refused(&mount.path, why))?;
-        if flags.syncfs && !options.read_only {
+        if flags.syncfs {
             let was_received = || mount.state.receives_syncfs.load(Ordering::Relaxed);
             if let Err(why) =
                 tokio::task::block_in_place(|| syncfs::verify(&mount.path, was_received))
@@ -331,6 +331,15 @@ fn attach(
         config.mount_options = helper_options(options);
         config.mount_options.extend(flags.for_fusermount());
         return Session::new(kernel, path, &config)?.spawn();
+    }
+    if flags.syncfs
+        && flags
+            .apply(mount_flags(options))
+            .contains(MountFlags::RDONLY)
+    {
+        return Err(syncfs::unsupported(
+            "the kernel's support cannot be checked on a read-only mount",
+        ));
     }
     let device = std::fs::OpenOptions::new()
         .read(true)

@@ -141,3 +141,30 @@ os.write(log, b\"open\"); assert ctypes.CDLL(None).syncfs(log) == 0; os.kill({},
     );
     up.stop()
 }
+
+#[test]
+fn syncfs_is_refused_if_it_cannot_be_guaranteed() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    env.mountpoint("other")?;
+    for (setup, option, reason) in [
+        ("true", "ro", "read-only"),
+        (
+            "mount --bind /bin/false /sbin/losetup",
+            "rw",
+            "losetup failed",
+        ),
+    ] {
+        let script = format!(
+            "unshare --mount sh -euc '{setup}
+            $BOOMFS mount other --data data -o syncfs,{option} 2>&1 || ! mountpoint -q other'"
+        );
+        let said = env.script(&script)?.ok()?;
+        ensure!(
+            said.contains(reason) && said.contains("omit the option"),
+            said
+        );
+    }
+    up.stop()
+}
