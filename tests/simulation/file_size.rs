@@ -1,11 +1,15 @@
 //! A client never sees a file smaller than its own completed writes have made it (S13).
 
 use crate::cluster::Cluster;
+use crate::faults::{self, Fault};
+use crate::group::Group;
 use crate::paths::{ROOT, child, in_root};
+use crate::seeds::{first, scaled};
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{Attr, Client, CreateFile, Ino, SetAttr};
+use boomfs_client::{Attr, Client, Config, CreateFile, Ino, SetAttr};
 use boomfs_io::sim::World;
 use bytes::Bytes;
+use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -100,4 +104,98 @@ fn a_reply_that_predates_the_last_commit_does_not_shrink_the_file() -> Result<()
         ensure!(wrong.is_empty(), "{wrong:?}");
         Ok(())
     })
+}
+
+/// One client appends to a file and reads its size, while another recalls the lease. Returns the number of checks.
+async fn append_under_faults(world: &World) -> Result<u64> {
+    let group = Group::start(world, 3, 3).await?;
+    let io = group.user("user")?;
+    let connect = |name| Client::connect(io.clone(), Config::new(group.addrs(), name));
+    let (client, other) = (connect("writer").await?, connect("other").await?);
+    if world.seed().is_multiple_of(2) {
+        client.borrow_directories();
+    }
+    let dir = client.mkdir(&ROOT, &in_root("d"), 0o755).await?.ino;
+    let file = client
+        .create(&ROOT, &child(dir, "f"), CreateFile::file(0o644))
+        .await?
+        .ino;
+    let (written, checks, is_over) = (Cell::new(0), Cell::new(0), Cell::new(false));
+    let pause = |max_ms| io.sleep(Duration::from_millis(1 + io.random_u64() % max_ms));
+    let inject = async {
+        let mut now_ms = 0;
+        for planned in faults::plan(&world.node("fate"), 3, 3, 4_000, faults::DRIFT) {
+            io.sleep(Duration::from_millis(planned.at_ms - now_ms))
+                .await;
+            now_ms = planned.at_ms;
+            // These can cause write errors, after which the size is undefined.
+            match planned.fault {
+                Fault::FillDisk(..)
+                | Fault::FailSync(_)
+                | Fault::Rot(..)
+                | Fault::Crash(4.., ..) => {}
+                fault => group.inject(fault),
+            }
+        }
+        group.calm().await?;
+        is_over.set(true);
+        anyhow::Ok(())
+    };
+    let append = async {
+        while !is_over.get() {
+            let writer = client.open_write(&ROOT, file).await?;
+            for _ in 0..=io.random_u64() % 4 {
+                writer.append(Bytes::from_static(&[1; 100])).await?;
+                written.set(written.get() + 100);
+                pause(30).await;
+            }
+            writer.close().await?;
+        }
+        Ok(())
+    };
+    let recall = async {
+        while !is_over.get() {
+            pause(400).await;
+            other.open_write(&ROOT, file).await?.close().await?;
+        }
+        Ok(())
+    };
+    let check = async |call| {
+        while !is_over.get() {
+            let mut reply = pin!(attributes(&client, call, dir, file));
+            let attr = match io.timeout(Duration::from_millis(1), &mut reply).await {
+                Ok(attr) => attr?,
+                Err(_) => {
+                    pause(150).await;
+                    reply.await?
+                }
+            };
+            ensure!(
+                attr.size >= written.get(),
+                "{call:?}: {} of {written:?} bytes",
+                attr.size
+            );
+            checks.set(checks.get() + 1);
+            pause(20).await;
+        }
+        Ok(())
+    };
+    let [getattr, list, lookup] =
+        [Call::Getattr, Call::List, Call::Lookup].map(|call| Box::pin(check(call)));
+    tokio::try_join!(inject, append, recall, getattr, list, lookup)?;
+    ensure!(other.getattr(&ROOT, file).await?.size == written.get());
+    Ok(checks.get())
+}
+
+#[test]
+fn a_file_never_shrinks_under_random_faults_recalls_and_slow_replies() -> Result<()> {
+    let run = |seed| {
+        let world = World::new(seed);
+        ensure!(world.run(append_under_faults(&world))? > 0);
+        Ok(())
+    };
+    let failure = first(1..=scaled(60)?, |seed| {
+        run(seed).context(format!("seed {seed}")).err()
+    });
+    failure.map_or(Ok(()), Err)
 }
