@@ -140,7 +140,15 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
         env.sh(&env.path("state"), "for d in *; do touch $d/stop; done")?;
         await_success(&mut workloads)
     };
-    work().with_context(|| format!("{:#?}", mounts.each_ref().map(Process::stderr)))?;
+    work().with_context(|| {
+        // The calls in flight and the latencies tell a hang from slow progress.
+        let script = "timeout -s KILL 5 $BOOMFS mount --stats a 2>&1 || true";
+        let stats = env
+            .script(script)
+            .map(|said| said.stdout)
+            .unwrap_or_default();
+        format!("{:#?}\n{stats}", mounts.each_ref().map(Process::stderr))
+    })?;
     let log = mounts[0].stderr();
     ensure!(
         log.iter().any(|line| line.contains("was reclaimed")),
