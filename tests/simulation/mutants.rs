@@ -99,6 +99,7 @@ fn diverged_follower_stops() -> Result<()> {
 
 /// `BOOMFS_MISTAKE` selects the mutants whose names contain its value.
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn server_mutants_are_detected() -> Result<()> {
     let only = std::env::var("BOOMFS_MISTAKE").unwrap_or_default();
     ensure!(

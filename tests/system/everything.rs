@@ -5,6 +5,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn synced_data_survives_a_rolled_back_datanode_a_crashed_mount_and_gateway_restarts() -> Result<()>
 {
     require_fuse!();

@@ -288,6 +288,7 @@ fn all_namenodes_killed_at_once_lose_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn five_namenodes_tolerate_two_failures() -> Result<()> {
     drill(Scenario::KillMinority, 5, 2)
 }

@@ -96,6 +96,7 @@ fn a_tree_is_copied_intact_while_the_leader_is_killed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long system`"]
 fn repair_drain_backup_and_observers_work_over_limited_links() -> Result<()> {
     require_fuse!();
     let env = test_env()?;

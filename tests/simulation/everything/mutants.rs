@@ -55,6 +55,7 @@ impl Mutant {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn trimming_that_counts_a_crashed_datanode_is_found() -> Result<()> {
     Mutant {
         edits: &[(", notin has_unconfirmed_replica(Block, Due);", ";")],
@@ -67,6 +68,7 @@ fn trimming_that_counts_a_crashed_datanode_is_found() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn truncation_for_an_outdated_directory_is_found() -> Result<()> {
     Mutant {
         edits: &[
@@ -82,6 +84,7 @@ fn truncation_for_an_outdated_directory_is_found() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
     Mutant {
         edits: &[
@@ -104,6 +107,7 @@ fn short_copies_during_the_review_of_a_restore_are_found() -> Result<()> {
 
 /// A block keeps its generation when it is overwritten, so a rolled-back replica looks intact.
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn reads_from_a_rolled_back_replica_are_found() -> Result<()> {
     Mutant {
         edits: &[(
@@ -119,6 +123,7 @@ fn reads_from_a_rolled_back_replica_are_found() -> Result<()> {
 }
 
 #[test]
+#[ignore = "runs in `.ci/long mutants`"]
 fn a_write_to_a_block_of_a_snapshot_is_found() -> Result<()> {
     Mutant {
         edits: &[(
