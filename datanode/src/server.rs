@@ -3,6 +3,7 @@
 mod intake;
 mod new_blocks;
 mod pipeline;
+mod repoll;
 mod upstream;
 
 use crate::block_tokens::RequestContext;
@@ -122,12 +123,15 @@ pub(crate) async fn serve(
                 // The requests that have arrived are still served.
                 std::future::pending().await
             };
-            let ended = tokio::select! {
-                biased;
-                _ = stop.wait_for(|s| *s) => Ok(()),
-                ended = reading => ended,
-                ended = connection.run(&mut requests, &mut replies, stranger, slots) => ended,
+            let serving = async {
+                tokio::select! {
+                    biased;
+                    _ = stop.wait_for(|s| *s) => Ok(()),
+                    ended = reading => ended,
+                    ended = connection.run(&mut requests, &mut replies, stranger, slots) => ended,
+                }
             };
+            let ended = repoll::repoll(Box::pin(serving).as_mut()).await;
             if let Err(e) = ended {
                 tracing::debug!("connection from {peer} failed: {e}");
             }
