@@ -15,7 +15,7 @@ use crate::metadata::layer::Metadata;
 use crate::retry::{Backoff, Deadline};
 use boomfs_wire::{LocatedBlock, MAX_READ, NodeAddr, errno};
 use bytes::{Bytes, BytesMut};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::future::select_all;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -248,7 +248,9 @@ impl Fetch<'_> {
         }
         let io = &self.meta.io;
         let mut untried = self.nearest_first(&block.nodes).into_iter().peekable();
-        let (mut reads, mut running) = (FuturesUnordered::new(), Vec::new());
+        // `FuturesUnordered` would yield after its first poll, which wakes another thread.
+        let (mut reads, mut running) = (Vec::new(), Vec::new());
+        self.keep_timer_pending();
         loop {
             let is_due =
                 |next: &&NodeAddr| running.last().is_none_or(|last| self.hedges(last, next));
@@ -260,22 +262,24 @@ impl Fetch<'_> {
                         received: self.pool.meter(&node.addr).received(),
                     };
                     running.push(started);
-                    reads.push(self.one_replica(
+                    reads.push(Box::pin(self.one_replica(
                         started,
                         block,
                         offset..offset + len,
                         left.min(limits::READ_DEADLINE),
-                    ));
+                    )));
                 } else {
                     (failed.cut_short, failed.all_answered) = (true, false);
                 }
             }
-            let Ok(next) = io.timeout(limits::HEDGE_DELAY, reads.next()).await else {
+            if reads.is_empty() {
+                break;
+            }
+            let next = io.timeout(limits::HEDGE_DELAY, select_all(&mut reads));
+            let Ok(((started @ Started { node, .. }, read), index, _)) = next.await else {
                 continue;
             };
-            let Some((started @ Started { node, .. }, read)) = next else {
-                break;
-            };
+            drop(reads.remove(index));
             running.retain(|other| other.node != node);
             match read {
                 Ok((bytes, _)) if bytes.len() as u64 == len => {
@@ -300,6 +304,15 @@ impl Fetch<'_> {
             }
         }
         Err(failed)
+    }
+
+    /// Setting the runtime's earliest timer wakes its thread. One that runs to its end saves that for the next reads.
+    fn keep_timer_pending(&self) {
+        let io = &self.pool.io;
+        if self.pool.hedging.lock().start_timer(io.mono_ns()) {
+            let io = io.clone();
+            boomfs_io::spawn(async move { io.sleep(limits::HEDGE_DELAY).await });
+        }
     }
 
     async fn one_replica<'n>(

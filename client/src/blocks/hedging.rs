@@ -1,6 +1,7 @@
 //! Decides when a slow read is repeated on another replica (Dean and Barroso, "The Tail at Scale", 2013). No I/O.
 
 use crate::limits;
+use crate::retry::nanos;
 use std::time::Duration;
 
 /// The reads that pay for one hedged read.
@@ -15,12 +16,22 @@ pub struct Hedging {
     /// The moving average of successful reads.
     latency: Duration,
     spent: u32,
+    timer_ends_ns: u64,
 }
 
 impl Hedging {
     /// How long a read must have waited.
     fn delay(&self) -> Duration {
         (3 * self.latency).max(limits::HEDGE_DELAY)
+    }
+
+    /// True at most once in [`limits::HEDGE_DELAY`].
+    pub fn start_timer(&mut self, now_ns: u64) -> bool {
+        let has_ended = self.timer_ends_ns <= now_ns;
+        if has_ended {
+            self.timer_ends_ns = now_ns + nanos(limits::HEDGE_DELAY);
+        }
+        has_ended
     }
 
     pub fn note_read(&mut self, took: Duration) {
