@@ -146,16 +146,18 @@ impl Blocks {
             moved.extend(self.relocate(*ino, blocks).await);
         }
         let current = sync_blocks(&self.pool, moved.iter(), self.meta.deadline()).await;
+        let mut left = Vec::new();
         for (ino, mut blocks) in unconfirmed {
             let synced = blocks
                 .extract_if(.., |_, at| is_on_disk(&current, at))
                 .collect();
             self.closed.lock().forget(ino, &synced);
-            for at in blocks.values() {
-                let status = current.get(&at.block).or(status.get(&at.block));
-                let failed = status.map(|status| &status.failed);
-                tracing::warn!(%ino, block = %at.block, ?failed, "no replica of a closed file is confirmed on disk");
-            }
+            left.extend(blocks.values().map(|at| (ino, at.block)));
+        }
+        if let Some((ino, block)) = left.first() {
+            let status = current.get(block).or(status.get(block));
+            let (failed, blocks) = (status.map(|status| &status.failed), left.len());
+            tracing::warn!(blocks, %ino, %block, ?failed, "blocks of closed files are not yet confirmed on disk");
         }
     }
 
