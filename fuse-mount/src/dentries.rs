@@ -11,6 +11,7 @@
 )]
 
 use boomfs_client::{At, Ino};
+use foldhash::fast::RandomState;
 use fuser::{FileAttr, FileType};
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -82,7 +83,7 @@ struct Table {
     /// What the kernel was told last about each name.
     targets: HashMap<Key, Ino>,
     /// The names of each inode, oldest first, including those that were just found to be outdated.
-    names: HashMap<Ino, Vec<Dentry>>,
+    names: HashMap<Ino, Vec<Dentry>, RandomState>,
     /// When each contended name was last found to have changed.
     changed: HashMap<Key, Instant>,
     /// When the NameNode last granted a lock. Replies to earlier requests must not be cached.

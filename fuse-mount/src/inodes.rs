@@ -10,6 +10,7 @@
 
 use crate::kernel_size::KernelSize;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
+use foldhash::fast::RandomState;
 use fuser::{FileAttr, FileType};
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -172,7 +173,7 @@ pub(crate) struct OpenAdvice {
 }
 
 /// Boxed, because the spare capacity of a table with millions of inodes would otherwise double its memory.
-type Table = HashMap<Ino, Box<Inode>>;
+type Table = HashMap<Ino, Box<Inode>, RandomState>;
 
 /// All inodes that the kernel knows or has open.
 #[derive(Debug, Default)]
