@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::faults::Fault;
 use crate::group::Group;
-use crate::paths::in_root;
+use crate::paths::{ROOT, in_root};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, CreateFile, FileLock, Ino, LockOutcome, LockOwner};
@@ -185,6 +185,39 @@ fn continuous_writer_does_not_starve_lock_requests() -> Result<()> {
         ensure!(read == "before", "{read:?}");
         ensure!(!copying.is_finished(), "the copy has ended");
         copying.abort();
+        Ok(())
+    })
+}
+
+/// A client that repeated such requests would get slower with every lock file that it has ever used.
+#[test]
+fn a_deleted_lock_file_or_a_refused_lock_causes_no_lasting_requests() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let cluster = Cluster::start(&world, 1).await?;
+        let (client, io) = (cluster.client("a").await?, world.node("a"));
+        let by = LockOwner { owner: 1, pid: 1 };
+        let lock = FileLock {
+            first: 0,
+            last: 9,
+            exclusive: true,
+        };
+        let file = CreateFile {
+            lease: false,
+            ..CreateFile::file(0o644)
+        };
+        let ino = client.create(&ROOT, &in_root("f"), file).await?.ino;
+        ensure!(matches!(
+            client.lock(ino, by, lock, None).await?,
+            LockOutcome::Taken(_)
+        ));
+        client.unlock(ino, by.owner, 0, 9).await;
+        client.unlink(&ROOT, &in_root("f")).await?;
+        ensure!(client.lock(Ino::ROOT, by, lock, None).await.is_err());
+        io.sleep(Duration::from_secs(20)).await;
+        let before = client.traffic().commands;
+        io.sleep(Duration::from_secs(20)).await;
+        assert_eq!(client.traffic().commands, before);
         Ok(())
     })
 }

@@ -90,6 +90,17 @@ fn await_success(workloads: &mut [Process]) -> Result<()> {
     Ok(())
 }
 
+/// A mount without callers must stop sending commands.
+fn await_silence(env: &TestEnv, name: &str) -> Result<()> {
+    let commands = || boomfs_fuse_mount::stats(&env.path(name)).map(|stats| stats.traffic.commands);
+    eventually(MINUTE, "an idle mount", || {
+        let before = commands()?;
+        sleep(SHORT);
+        ensure!(commands()? == before, "{name} keeps sending commands");
+        Ok(())
+    })
+}
+
 fn inject(cluster: &mut Cluster, mount: &Process, fault: Fault, datanode: usize) -> Result<()> {
     let leader = eventually(MINUTE, "a leader", || leader(cluster))?;
     let mut set = |on| match fault {
@@ -159,6 +170,9 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
         launched.elapsed(),
         Vec::from_iter(workloads.iter().map(|workload| workload.stdout().pop()))
     );
+    for name in ["a", "b", "c"] {
+        await_silence(&env, name)?;
+    }
     mounts.iter_mut().try_for_each(|mount| mount.stop(MINUTE))?;
     let mut fresh = mount(&env, &mut cluster, "fresh")?;
     await_success(&mut launch(&env, "verify", Some(&["fresh"]))?)?;

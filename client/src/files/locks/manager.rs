@@ -13,7 +13,7 @@ use crate::metadata::layer::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::nanos;
 use crate::sync::Mutex;
-use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op};
+use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op, errno};
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -246,9 +246,17 @@ impl Locks {
             keep,
             waits,
         };
-        state.in_doubt = true;
+        let was_in_doubt = std::mem::replace(&mut state.in_doubt, true);
         let caller = Caller::CHECKED;
-        let answer = self.meta.command(&caller, op, Some(state.epoch)).await?;
+        let answer = self.meta.command(&caller, op, Some(state.epoch)).await;
+        if let Err(Error::Refused(failure)) = &answer {
+            match failure.errno {
+                // The locks were deleted with the file or its snapshot.
+                errno::ENOENT | errno::ESTALE => state.forget_published(),
+                _ => state.in_doubt = was_in_doubt,
+            }
+        }
+        let answer = answer?;
         // The reply may be one that the NameNode has kept for a reclaimed session.
         if !self.holds(ino, state.epoch) {
             let what = Subject::ino("lock", ino).to_string();
@@ -350,8 +358,9 @@ impl Locks {
 
     async fn flush_and_publish(&self, state: &mut LockState, ino: Ino, locks: Vec<FileLock>) {
         self.flush_all().await;
+        // Makes `maintain` retry, also after a refusal.
+        state.in_doubt = true;
         if let Err(error) = self.publish(state, ino, locks, false, false).await {
-            // `maintain` retries.
             tracing::debug!(%ino, "cannot report an unlock to the NameNode: {error}");
         }
     }
@@ -413,7 +422,9 @@ impl Locks {
 
     async fn return_delegation(&self, ino: Ino, file: &LockedFile) {
         let mut state = file.state.lock().await;
-        if self.holds(ino, state.epoch) && (state.delegated || state.in_doubt) {
+        if !self.holds(ino, state.epoch) {
+            state.forget_published();
+        } else if state.delegated || state.in_doubt {
             let locks = self.claim(ino, &state.table).await;
             self.flush_and_publish(&mut state, ino, locks).await;
         }

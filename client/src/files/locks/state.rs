@@ -37,7 +37,7 @@ pub struct LockState {
     pub origins: Origins,
     /// The NameNode has delegated the file's locks to this client.
     pub delegated: bool,
-    /// A request got no reply, so the NameNode's state is unknown.
+    /// A request got no reply or an unlock was refused, so the NameNode's state may differ.
     pub in_doubt: bool,
     /// The locks recorded at the NameNode, unless `in_doubt`.
     pub published: Vec<FileLock>,
@@ -47,6 +47,12 @@ pub struct LockState {
 }
 
 impl LockState {
+    /// Records that the NameNode has no lock state for the file any more.
+    pub fn forget_published(&mut self) {
+        (self.delegated, self.in_doubt) = (false, false);
+        self.published.clear();
+    }
+
     /// Neither the client nor the NameNode has lock state for the file.
     pub fn is_unused(&self) -> bool {
         self.table.is_empty() && !self.delegated && !self.in_doubt
