@@ -1,8 +1,9 @@
 //! `flock` and `fcntl` locks between two mounts.
 
+use crate::kernel::mount_guest;
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Mounts, within};
+use boomfs_tests::{Mounts, Up, eventually, within};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -108,4 +109,41 @@ fn a_wal_index_is_locked_whole_before_it_is_mapped() -> Result<()> {
         );
     }
     mounts.stop()
+}
+
+#[test]
+fn a_file_in_a_snapshot_has_its_own_locks_until_the_snapshot_is_deleted() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let mut guest = mount_guest(&env, &up, &up.boomfs(&["token", "guest"])?)?;
+    let script = r#"sql() { /usr/bin/python3 -c "import sqlite3; print(*sqlite3.connect('$1').execute('$2'), end='')"; }
+        mkdir mnt/d; sql mnt/d/db 'create table t as select 7'; touch mnt/d/f
+        $BOOMFS snapshot create /d s --data data >/dev/null; s=d/.snapshot/s
+        sql mnt/d/db 'drop table t'; sql guest/$s/db 'select * from t'
+        flock mnt/$s/f sh -ec "flock -n guest/$s/f true || echo refused; flock -n guest/d/f echo live"
+        flock guest/$s/f echo granted"#;
+    assert_eq!(env.script(script)?.ok()?, "(7,)refused\nlive\ngranted\n");
+    up.boomfs(&["snapshot", "delete", "/d", "s"])?;
+    eventually(MINUTE, "the end of all lock delegations", || {
+        let rows = up.boomfs(&["query", "--json", "? locks(F, S, D, L);"])?;
+        ensure!(rows.trim().is_empty(), rows);
+        Ok(())
+    })?;
+    guest.stop(MINUTE)?;
+    up.stop()
+}
+
+#[test]
+fn a_restricted_mount_unlocks_a_file_that_it_may_no_longer_read() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let mut guest = mount_guest(&env, &up, &up.boomfs(&["token", "guest"])?)?;
+    let script = "touch mnt/f; exec 7<guest/f; flock guest/f chmod 600 mnt/f; flock mnt/f true; flock 7 || echo refused";
+    assert_eq!(env.sh(&env.path("."), script)?, "refused\n");
+    let log = guest.stderr();
+    ensure!(!log.iter().any(|line| line.contains("session")), "{log:#?}");
+    guest.stop(MINUTE)?;
+    up.stop()
 }

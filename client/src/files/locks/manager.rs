@@ -252,7 +252,9 @@ impl Locks {
         if let Err(Error::Refused(failure)) = &answer {
             match failure.errno {
                 // The locks were deleted with the file or its snapshot.
-                errno::ENOENT | errno::ESTALE => state.forget_published(),
+                errno::ENOENT => state.forget_published(),
+                // Rule level 2 changes the locks of a file in a snapshot, and then fails.
+                errno::EPROTO => state.in_doubt = !locks.is_empty(),
                 _ => state.in_doubt = was_in_doubt,
             }
         }
