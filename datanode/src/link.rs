@@ -572,6 +572,7 @@ impl Orders {
             Order::Copy { block, .. } => Some(*block).filter(is_foreign),
             Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
             Order::Fence { blocks } => blocks.iter().map(|(block, ..)| *block).find(is_foreign),
+            Order::Shorten { replicas } => replicas.iter().map(|r| r.block).find(is_foreign),
         };
         if let Some(block) = foreign {
             return tracing::error!(
@@ -601,6 +602,9 @@ impl Orders {
                 if let Err(e) = done {
                     tracing::warn!("cannot delete replicas: {e}");
                 }
+            }
+            Order::Shorten { replicas } => {
+                boomfs_io::spawn(self.context.store.clone().shorten(replicas));
             }
             Order::Fence { blocks } => {
                 // Concurrently, so that the replicas share a sync of the journal.

@@ -17,6 +17,7 @@ mod recover;
 mod replica;
 mod segments;
 mod shared;
+mod shorten;
 mod space;
 mod sparse;
 mod stall;
@@ -75,6 +76,9 @@ pub(crate) struct Store {
     /// The bytes that the next checkpoint will release by packing, as of the last tick.
     packing_gain: AtomicU64,
     flushing: tokio::sync::Mutex<checkpoint::Progress>,
+    shortening: tokio::sync::Mutex<()>,
+    /// When replicas were shortened, in monotonic ns, and their lengths before.
+    shortened: Mutex<BTreeMap<(BlockId, Generation), (u64, u64)>>,
     /// Replicas whose headers were corrupt at startup.
     unreadable: Vec<BlockId>,
     /// Distinguishes this process from others that have used the directory or a copy of it.
@@ -148,6 +152,8 @@ impl Store {
             copies: AtomicU64::new(0),
             packing_gain: AtomicU64::new(0),
             flushing: tokio::sync::Mutex::new(checkpoint::Progress::new(old)),
+            shortening: tokio::sync::Mutex::default(),
+            shortened: Mutex::default(),
             unreadable,
         })
     }

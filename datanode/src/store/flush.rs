@@ -147,7 +147,7 @@ impl Store {
             Err(e) => failed.extend(wanted.iter().map(|r| (r.block, fail(EIO, e.to_string())))),
         };
         for info in wanted {
-            let (info, replica) = (*info, self.get(info.block));
+            let (info, replica) = (self.required_for_sync(*info), self.get(info.block));
             if running.len() >= PARALLEL
                 && let Some(done) = running.join_next().await
             {

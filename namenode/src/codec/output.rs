@@ -58,6 +58,8 @@ pub enum Sent {
     UpgradeFormat,
     /// Measure the link.
     MeasureLink,
+    /// Truncate replicas.
+    OrderShorten,
 }
 
 /// The events that are sent to connections.
@@ -94,6 +96,7 @@ impl Outputs {
             ("request_sync", 2, Sent::Sync),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
+            ("order_shorten", 2, Sent::OrderShorten),
             ("order_link_check", 2, Sent::MeasureLink),
         ];
         all.into_iter()
@@ -265,6 +268,9 @@ pub(crate) fn message_for(
         }),
         (Sent::OrderFence, [_, blocks]) => order(Order::Fence {
             blocks: decode(blocks)?,
+        }),
+        (Sent::OrderShorten, [_, replicas]) => order(Order::Shorten {
+            replicas: decode(replicas)?,
         }),
         (Sent::Sync, [_, number]) => FromNameNode::Flush {
             number: decode(number)?,

@@ -528,6 +528,11 @@ pub enum Order {
         /// Each block with its new generation, and the generation and length that its replica must have.
         blocks: Vec<(BlockId, Generation, Generation, u64)>,
     },
+    /// Truncate replicas to these lengths, if they have exactly these generations.
+    Shorten {
+        /// The replicas as they should be.
+        replicas: Vec<ReplicaInfo>,
+    },
 }
 
 impl Message for ToNameNode {

@@ -32,4 +32,11 @@ pub fn messages(book: &mut Book) {
         lost_delegations: true,
     };
     book.answer("reclaimed", Answer::Reclaimed(reclaimed));
+    let replicas = vec![ReplicaInfo {
+        block: BlockId(12),
+        generation: Generation(2),
+        length: 100,
+    }];
+    let order = Order::Shorten { replicas };
+    book.add("order_shorten", &FromNameNode::Order { ballot: 16, order });
 }

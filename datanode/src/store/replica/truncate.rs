@@ -13,7 +13,24 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 impl Replica {
-    /// Truncates the replica under a new generation. `syncing` and the gate are held exclusively.
+    /// Truncates the replica if it has this generation.
+    pub async fn shorten(&self, generation: Generation, length: u64) -> Res<()> {
+        self.shared.check()?;
+        let _turn = self.syncing.lock().await;
+        let _alone = self.gate.write().await;
+        {
+            let mut m = lock(&self.meta);
+            self.usable(&m)?;
+            if m.generation != generation || m.length <= length {
+                return Ok(());
+            }
+            m.token = self.shared.token();
+        }
+        self.unpack().await?;
+        self.cut(generation, length).await
+    }
+
+    /// Truncates the replica and sets its generation. `syncing` and the gate are held exclusively.
     pub(super) async fn cut(&self, generation: Generation, length: u64) -> Res<()> {
         let before = lock(&self.meta).length;
         let mut pieces = Vec::new();

@@ -42,7 +42,7 @@ fn long_lists_of_changes_come_in_pieces() {
                 Some(FromNameNode::Order { order, .. }) => match order {
                     Order::Copy { generation, .. } => copied.extend([generation.0]),
                     Order::Delete { blocks } => deleted.extend(blocks.iter().map(|b| b.1.0)),
-                    Order::Fence { .. } => unreachable!("no session has expired"),
+                    other => unreachable!("{other:?}"),
                 },
                 other => panic!("{other:?}"),
             }
