@@ -120,5 +120,19 @@ async fn load_segment(
     for (_, entry) in &mut replicas {
         entry.state = *segment.marks.get(&entry.offset).unwrap_or(&entry.state);
     }
+    if len < covered.into() {
+        tracing::error!(
+            "{}: the file has {len} bytes, but {covered} were synced; the replicas beyond its end are marked bad",
+            path.display()
+        );
+        (segment.must_go, segment.is_damaged) = (true, true);
+        let is_cut = |entry: &Entry| u64::from(entry.offset) + entry.size() > len;
+        for (_, entry) in replicas.iter_mut().filter(|(_, entry)| is_cut(entry)) {
+            entry.state = match entry.state {
+                State::Live | State::Bad => State::Bad,
+                State::Trashed | State::Dead => State::Dead,
+            };
+        }
+    }
     Ok((segment, replicas))
 }
