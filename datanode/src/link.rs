@@ -286,6 +286,7 @@ impl Link {
         let mut sent_load = [const { None }; 5];
         let mut meter = ThroughputMeter::new(&self.context.store.shared().metrics, io.mono_ns());
         let mut sent_partitions = None;
+        self.send(writer, &ToNameNode::release()).await?;
         self.report_partitions(writer, &mut sent_partitions).await?;
         loop {
             let mut batch = queue.take();

@@ -92,6 +92,7 @@ impl Link {
                 | ToNameNode::ReadRates { .. }
                 | ToNameNode::Throughput { .. }
                 | ToNameNode::Vitals { .. }
+                | ToNameNode::Release { .. }
                 | ToNameNode::Copying { .. }
                 | ToNameNode::Received { .. } => {}
                 other => panic!("{other:?}"),

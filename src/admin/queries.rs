@@ -41,6 +41,17 @@ pub async fn status_rows<T: DeserializeOwned>(
     }
 }
 
+/// Like [`status_rows`], but empty without the right to query, or if the NameNode's release lacks a relation.
+pub async fn optional_rows<T: DeserializeOwned>(
+    client: &Client,
+    text: &str,
+) -> anyhow::Result<Vec<T>> {
+    match status_rows(client, text).await {
+        Err(why) if matches!(errno_of(&why), Some(errno::EPERM | errno::EINVAL)) => Ok(Vec::new()),
+        outcome => outcome,
+    }
+}
+
 /// The errno of a client's error.
 pub fn errno_of(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref().map(boomfs_client::Error::errno)

@@ -3,7 +3,7 @@
 use super::queries;
 use crate::log::note;
 use anyhow::Context;
-use boomfs_client::{Client, errno};
+use boomfs_client::Client;
 use boomfs_io::Io;
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(200);
 /// Safe mode lasts at most 30 s under one leader.
 const SAFE_MODE_TIMEOUT: Duration = Duration::from_secs(90);
+
+const OPEN_RESTORE: &str = "? r(Since) :- restoring(Since, _);";
 
 /// Waits for safe mode to end. Before that, replicas that have not been reported would count as missing.
 pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
@@ -30,17 +32,12 @@ pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
 
 /// The time of the restored state, if a partition has an open restore.
 pub async fn open_restore(client: &Client) -> anyhow::Result<Option<i64>> {
-    let rows: Vec<(i64,)> =
-        queries::status_rows(client, "? r(Since) :- restoring(Since, _);").await?;
+    let rows: Vec<(i64,)> = queries::status_rows(client, OPEN_RESTORE).await?;
     Ok(rows.first().map(|(since,)| *since))
 }
 
 /// The same for `boomfs status`, which also works without the right to query and with a release without restores.
 pub async fn open_restore_if_readable(client: &Client) -> anyhow::Result<Option<i64>> {
-    match open_restore(client).await {
-        Err(why) if matches!(queries::errno_of(&why), Some(errno::EPERM | errno::EINVAL)) => {
-            Ok(None)
-        }
-        outcome => outcome,
-    }
+    let rows: Vec<(i64,)> = queries::optional_rows(client, OPEN_RESTORE).await?;
+    Ok(rows.first().map(|(since,)| *since))
 }

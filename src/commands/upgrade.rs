@@ -1,7 +1,7 @@
 //! `boomfs upgrade`: shows and finishes a rolling upgrade.
 
 use crate::admin::partitions;
-use crate::admin::queries::rows;
+use crate::admin::queries::{optional_rows, rows};
 use crate::options::ClusterOptions;
 use crate::{connection, host, output};
 use anyhow::{Context, bail};
@@ -42,8 +42,22 @@ struct Status {
     level: u32,
     next_level: u32,
     namenodes: Vec<NameNode>,
+    older_peers: Vec<Peer>,
     next_step: String,
 }
+
+/// A row of `peer_release`.
+#[derive(Debug, Serialize, serde::Deserialize)]
+struct Peer {
+    role: String,
+    id: u64,
+    name: String,
+    version: String,
+    level: u32,
+}
+
+const OLDER_PEERS: &str = "? r(Role, Id, Name, Version, Level) :- peer_release(Role, Id, Name, Version, Level), \
+    Level < datanode_level();";
 
 /// A NameNode. Its release is unknown while it is down.
 #[derive(Debug, Serialize)]
@@ -133,6 +147,7 @@ impl Status {
             level,
             next_level,
             namenodes: nodes.into_iter().map(namenode).collect(),
+            older_peers: optional_rows(client, OLDER_PEERS).await?,
             next_step: String::new(),
         };
         status.next_step = status.advice();
@@ -199,8 +214,17 @@ impl Status {
             }
             table.add_row(cells);
         }
+        let describe = |Peer {
+                            role,
+                            name,
+                            version,
+                            ..
+                        }: &Peer| {
+            output::plain(&format!("{role} {name} still runs release {version}")) + "\n"
+        };
+        let older: String = self.older_peers.iter().map(describe).collect();
         output::line(&format!(
-            "state: {}\nactive rule level: {}\n{table}\nnext step: {}",
+            "state: {}\nactive rule level: {}\n{table}\n{older}next step: {}",
             self.state, self.level, self.next_step
         ))
     }

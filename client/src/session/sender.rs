@@ -42,7 +42,7 @@ pub(super) enum Next {
 }
 
 impl Sender {
-    /// With `must_watch`, the first message subscribes to the list of NameNodes.
+    /// With `must_watch`, the first batch names the release and subscribes to the list of NameNodes.
     pub fn new(writer: WriteHalf, must_watch: bool, heard_ns: Arc<AtomicU64>) -> Sender {
         let now_ns = heard_ns.load(Ordering::Relaxed);
         Sender {
@@ -134,6 +134,9 @@ impl<H: Hooks> Source<'_, H> {
     fn next_batch(&self, sender: &mut Sender, now_ns: u64) -> Vec<u8> {
         let mut batch = Vec::new();
         if std::mem::take(&mut sender.must_watch) {
+            if !self.observer {
+                append_frame(&mut batch, &ToNameNode::release());
+            }
             append_frame(&mut batch, &ToNameNode::WatchNameNodes);
         }
         let requested = {

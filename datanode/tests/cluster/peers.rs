@@ -142,6 +142,7 @@ impl NameNode {
             | ToNameNode::ReadRates { .. }
             | ToNameNode::Throughput { .. }
             | ToNameNode::Vitals { .. }
+            | ToNameNode::Release { .. }
             | ToNameNode::Copying { .. }
             | ToNameNode::JournalPosition { .. } => {}
             other => panic!("a DataNode sent {other:?}"),

@@ -7,6 +7,7 @@ mod load;
 mod namenode;
 mod query;
 mod relay;
+mod release;
 mod unknown;
 
 pub use error::Disconnect;
@@ -370,6 +371,19 @@ impl Reader {
         }
     }
 
+    async fn note_release(
+        &mut self,
+        probe: &mut release::ReleaseProbe,
+        message: &ToNameNode,
+    ) -> Result<(), Disconnect> {
+        let Some((version, level)) = probe.observe(message) else {
+            return Ok(());
+        };
+        let mut row = crate::codec::packer::Packer::new();
+        row.conn(self.conn.id).text(version.as_bytes()).uint(level);
+        self.queue_load("reports_release", row).await
+    }
+
     /// The next message that this release knows; `None` at the end of the stream.
     async fn next(
         &mut self,
@@ -496,7 +510,9 @@ impl Reader {
         session: u64,
         ended: &mut watch::Receiver<Handshake>,
     ) -> Result<(), Disconnect> {
+        let mut probe = release::ReleaseProbe::default();
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
+            self.note_release(&mut probe, &message).await?;
             match message {
                 ToNameNode::Command {
                     seq,
@@ -530,6 +546,7 @@ impl Reader {
                 ToNameNode::Flushed { number } => {
                     self.queue(Payload::Flushed { session, number }).await?
                 }
+                ToNameNode::Release { .. } => {}
                 other => self.read_message(other, "client").await?,
             }
         }
@@ -610,7 +627,9 @@ impl Reader {
     ) -> Result<(), Disconnect> {
         let id = self.conn.id;
         let (mut period, mut is_watching) = (None, false);
+        let mut probe = release::ReleaseProbe::default();
         while let Some(message) = self.next(IDLE_DEADLINE, ended).await? {
+            self.note_release(&mut probe, &message).await?;
             // Heartbeats arrive every second, so key rotation needs no timer.
             if let Some(block_tokens) = &self.context.block_tokens {
                 let now_ns = self.context.io.now_ns();
@@ -682,6 +701,7 @@ impl Reader {
                 ToNameNode::Copying { copies } => self.copies(node, &copies).await?,
                 ToNameNode::Flushed { number } => self.synced(node, number).await?,
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
+                ToNameNode::Release { .. } => {}
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }
         }

@@ -279,10 +279,25 @@ pub enum ToNameNode {
         /// The next bytes.
         bytes: Blob,
     },
+    /// The release of a client or DataNode, sent first after each `Welcome`.
+    Release {
+        /// Its version.
+        version: String,
+        /// The newest rule level whose requests and orders it knows.
+        level: u32,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
 pub const MAX_READ_RATES: usize = 256;
+
+impl ToNameNode {
+    /// The [`ToNameNode::Release`] of this process.
+    pub fn release() -> ToNameNode {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        ToNameNode::Release { version, level: 3 }
+    }
+}
 
 /// A Paxos message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -39,4 +39,11 @@ pub fn messages(book: &mut Book) {
     }];
     let order = Order::Shorten { replicas };
     book.add("order_shorten", &FromNameNode::Order { ballot: 16, order });
+    book.add(
+        "release",
+        &ToNameNode::Release {
+            version: "0.3.0".to_owned(),
+            level: 3,
+        },
+    );
 }

@@ -102,7 +102,7 @@ impl Reader {
     }
 
     /// A server can run other rules than the filesystem's, so the event is optional.
-    async fn queue_load(&mut self, name: &str, row: Packer) -> Result<(), Disconnect> {
+    pub(super) async fn queue_load(&mut self, name: &str, row: Packer) -> Result<(), Disconnect> {
         match event(&self.context.events.program, name, 3) {
             Ok(rel) => {
                 self.queue(Payload::Event(rel, row.row().map_err(Disconnect::Refused)?))
