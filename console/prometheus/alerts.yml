@@ -128,6 +128,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found corrupt replicas. Check its disk."
 
+      - alert: BoomfsSnapshotScheduleFailing
+        expr: max by (job) (boomfs_cluster_failing_snapshot_schedules) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Scheduled snapshots are not being taken. See boomfs status."
+
       - alert: BoomfsSavedQueryFailing
         expr: boomfs_saved_query_success == 0
         for: 10m

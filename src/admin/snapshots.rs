@@ -1,6 +1,7 @@
-//! Finding a snapshot by its directory and name.
+//! Finding a snapshot by its directory and name, and the schedules that fail.
 
-use super::queries::status_rows;
+use super::partitions::Report;
+use super::queries::{optional_rows, status_rows};
 use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::{Client, unescape};
@@ -53,4 +54,39 @@ pub async fn find_named(client: &Client, text: &OsStr) -> anyhow::Result<(Client
             crate::output::plain(&text.to_string_lossy())
         ),
     }
+}
+
+/// A row of `failing_schedule`.
+#[derive(serde::Deserialize, serde::Serialize)]
+pub struct FailingSchedule {
+    path: String,
+    name: String,
+    error: String,
+    failures: u64,
+}
+
+impl std::fmt::Display for FailingSchedule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            path,
+            name,
+            error,
+            failures,
+        } = self;
+        write!(
+            f,
+            "snapshot schedule {name} of {path} has failed {failures} time(s): {error}"
+        )
+    }
+}
+
+/// The failing schedules of all available partitions.
+pub async fn failing_schedules(reports: &[Report]) -> anyhow::Result<Vec<FailingSchedule>> {
+    let query =
+        "? r(Path, Name, Error, N) :- failing_schedule(Dir, Name, Error, N), fqpath(Path, Dir);";
+    let mut all = Vec::new();
+    for report in reports.iter().filter(|report| report.status.is_ok()) {
+        all.extend(optional_rows(&report.client, query).await?);
+    }
+    Ok(all)
 }

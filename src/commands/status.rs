@@ -2,7 +2,7 @@
 
 use crate::admin::jobs::Jobs;
 use crate::admin::partitions::{self, Impaired, Report};
-use crate::admin::{detached, state, trash_hints};
+use crate::admin::{detached, snapshots, state, trash_hints};
 use crate::options::ClusterOptions;
 use crate::{connection, discovery, output};
 use anyhow::Context;
@@ -38,6 +38,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     )
     .await?;
     let restores = open_restores(&reports).await?;
+    let schedules = snapshots::failing_schedules(&reports).await?;
     let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     let has_root = |report: &Report| report.partition.number == 0 && report.status.is_ok();
@@ -46,7 +47,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     client.close().await?;
     let insecure = discovery::is_insecure(&args.cluster)?;
-    let verdict = overall(&status, &reports) + &in_trash;
+    let verdict = overall(&status, &reports, schedules.len()) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status, impaired);
         if let Some(all) = all.as_object_mut() {
@@ -61,11 +62,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                 "restoring".to_owned(),
                 restores.iter().any(Option::is_some).into(),
             );
+            all.insert("failing_schedules".to_owned(), json!(schedules));
             jobs.add_to(all)?;
         }
         return output::json(&all);
     }
     output::line(&format!("cluster {id:016x}: {verdict}"))?;
+    for schedule in &schedules {
+        output::line(&output::plain(&schedule.to_string()))?;
+    }
     for (report, since) in reports.iter().zip(&restores) {
         if let Some(since) = since {
             output::line(&format!(
@@ -128,8 +133,12 @@ fn total(reports: &[Report]) -> anyhow::Result<Status> {
 }
 
 /// The one-line health summary of all partitions.
-fn overall(total: &Status, reports: &[Report]) -> String {
+fn overall(total: &Status, reports: &[Report], failing_schedules: usize) -> String {
     let mut wrong = Vec::from_iter(Some(verdict(total)).filter(|verdict| verdict != "healthy"));
+    wrong.extend(
+        (failing_schedules > 0)
+            .then(|| format!("{failing_schedules} snapshot schedule(s) failing")),
+    );
     let mut is_first = true;
     for report in reports {
         let problems = match &report.status {

@@ -21,10 +21,34 @@ pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
         &[("available", status.is_some().into(), help)],
     );
     if let Some((mut status, impaired)) = status {
-        add_partitions(cluster, snapshot, &mut status).await;
+        let ((), failing) = tokio::join!(
+            add_partitions(cluster, snapshot, &mut status),
+            failing_schedules(cluster)
+        );
+        if let Some(count) = failing {
+            let help = "Snapshot schedules whose last attempt failed.";
+            add(
+                snapshot,
+                &[],
+                &[("failing_snapshot_schedules", count, help)],
+            );
+        }
         add_status(snapshot, &status);
         add_impairments(snapshot, &status, &impaired);
     }
+}
+
+/// `None` if a partition does not answer, or runs an earlier release.
+async fn failing_schedules(cluster: &Cluster) -> Option<u64> {
+    let counting = async {
+        let mut count = 0;
+        for (_, client) in cluster.client().await?.scope().await? {
+            let failing = client.query("? failing_schedule(Dir, Name);", 10_000);
+            count += failing.await?.rows.len() as u64;
+        }
+        Ok::<_, Error>(count)
+    };
+    tokio::time::timeout(TIMEOUT, counting).await.ok()?.ok()
 }
 
 async fn health(client: &Client) -> Result<(Status, [Vec<Impairment>; 2]), Error> {
