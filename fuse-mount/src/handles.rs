@@ -59,6 +59,8 @@ impl<T> Handles<T> {
 pub(crate) struct OpenFile {
     pub ino: Ino,
     pub opened: OpenMode,
+    /// The process that opened it is in `/proc`.
+    pub is_opener_visible: bool,
     pub reader: FileReader,
     /// This handle's share of the write lease. Set by the first write, or by an open that creates or truncates.
     pub writer: OnceCell<FileWriter>,

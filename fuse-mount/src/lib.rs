@@ -29,6 +29,7 @@ mod inodes;
 mod kernel_size;
 mod lock_grants;
 mod lookup_errors;
+mod mapped_pages;
 mod mount;
 mod mountinfo;
 mod notify;

@@ -150,6 +150,7 @@ impl Mount {
             move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
         state.client.see_mappings(Box::new(is_mapped));
         let state = Arc::new(state);
+        crate::mapped_pages::write_before_snapshots(&state);
         let kernel = FuseHandler {
             state: state.clone(),
         };

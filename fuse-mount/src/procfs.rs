@@ -19,7 +19,7 @@ mod system_call;
 mod task;
 
 pub(crate) use credentials::{Credentials, credentials, credentials_of_running};
-pub(crate) use files::{can_start_at, has_mapped, open_files};
-pub(crate) use reader::after_reply;
+pub(crate) use files::{can_start_at, has_mapped, mapped_files, open_files};
+pub(crate) use reader::{after_reply, is_visible};
 pub(crate) use system_call::{Paths, Purpose, SystemCall, Target, may_write};
 pub(crate) use task::{is_being_killed, is_dying, is_kernel_thread};

@@ -2,7 +2,7 @@
 
 use crate::client::layer::Client;
 use crate::error::Error;
-use crate::files::locks::manager::{IsMapped, LockOutcome};
+use crate::files::locks::manager::{IsMapped, LockOutcome, WriteMappedPages};
 use crate::files::locks::ranges::{HeldLock, LockOwner};
 use crate::limits;
 use boomfs_wire::{FileLock, Ino};
@@ -14,6 +14,12 @@ impl Client {
     pub fn see_mappings(&self, is_mapped: IsMapped) {
         // Only the first call has an effect.
         let _ = self.router.locking.is_mapped.set(is_mapped);
+    }
+
+    /// Sets the function that runs before a snapshot. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn before_snapshot(&self, write: WriteMappedPages) {
+        let _ = self.router.locking.write_mapped_pages.set(write);
     }
 
     /// Locks a byte range. With `waits`, blocks until the lock is granted or the function returns false.

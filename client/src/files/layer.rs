@@ -137,6 +137,12 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
             Recall::Flush => {
                 boomfs_io::spawn(async move { files.closings.flush_for_reader().await });
             }
+            Recall::MappedPages => {
+                boomfs_io::spawn(async move {
+                    files.locks.write_mapped_pages().await;
+                    files.meta.written_back();
+                });
+            }
             Recall::Inode(ino) => {
                 boomfs_io::spawn(async move {
                     files.release(ino).await;

@@ -71,6 +71,7 @@ pub struct Cache {
     pub(super) delegations: Delegations,
     pub(super) leases: Leases,
     pub(super) flushes: Flushes,
+    pub(super) write_backs: Flushes,
     pub(super) closes: Closes,
     revoked: Revoked,
     /// The session was reclaimed, and the writers have not been told.
@@ -94,6 +95,7 @@ impl Hooks for Cache {
     fn connected(&mut self, block_size: u64, replication: u32) {
         (self.delegations.block_size, self.delegations.replication) = (block_size, replication);
         self.flushes.reconnect();
+        self.write_backs.reconnect();
         self.delegations.first_blocks.cannot_prepare = false;
         self.delegations.clock.reconnect();
     }
@@ -224,6 +226,7 @@ impl Hooks for Cache {
                 return clock.synchronize(now_ns, req.saturating_sub(HOOK_REQUESTS), mono_ns);
             }
             FromNameNode::Flush { number } => self.flushes.request(number),
+            FromNameNode::WriteBack { number } => self.write_backs.request(number),
             FromNameNode::Recall { ino, locks: false } => self.leases.recall(ino),
             FromNameNode::Recall { ino, locks: true } => _ = self.lock_notices.insert(ino, true),
             FromNameNode::Unlocked { ino } => _ = self.lock_notices.entry(ino).or_insert(false),
@@ -257,7 +260,11 @@ impl Hooks for Cache {
     }
 
     fn next_message(&mut self) -> Option<ToNameNode> {
-        self.flushes.next_message()
+        if let Some(number) = self.flushes.take_completed() {
+            return Some(ToNameNode::Flushed { number });
+        }
+        let number = self.write_backs.take_completed()?;
+        Some(ToNameNode::WrittenBack { number })
     }
 
     fn renewal_messages(&mut self, mono_ns: u64) -> Vec<ToNameNode> {

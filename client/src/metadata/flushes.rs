@@ -1,6 +1,4 @@
-//! The NameNode's requests to flush delegated operations for a query or a read request. No I/O.
-
-use boomfs_wire::ToNameNode;
+//! The NameNode's numbered requests to flush delegated operations or mapped pages. No I/O.
 
 /// One flush runs at a time; the next one covers all requests that arrived meanwhile.
 #[derive(Default)]
@@ -26,7 +24,9 @@ impl Flushes {
     }
 
     pub fn request(&mut self, number: u64) {
-        self.requested = self.requested.max(Some(number));
+        if self.running != Some(number) {
+            self.requested = self.requested.max(Some(number));
+        }
     }
 
     /// Whether the caller must flush now, and then call [`Flushes::finish`].
@@ -42,9 +42,8 @@ impl Flushes {
         self.completed = self.completed.max(self.running.take());
     }
 
-    pub fn next_message(&mut self) -> Option<ToNameNode> {
-        self.completed
-            .take()
-            .map(|number| ToNameNode::Flushed { number })
+    /// The number to acknowledge.
+    pub fn take_completed(&mut self) -> Option<u64> {
+        self.completed.take()
     }
 }

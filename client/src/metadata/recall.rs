@@ -19,6 +19,8 @@ pub enum Recall {
     Locks { ino: Ino, are_wanted: bool },
     /// A query or a read request waits for delegated operations. [`Metadata::flushed`] must follow.
     Flush,
+    /// A snapshot waits for mapped pages. [`Metadata::written_back`] must follow.
+    MappedPages,
     /// The session was reclaimed. Replicas may have been copied or fenced while it had no leases.
     AllLeases,
 }
@@ -108,6 +110,13 @@ impl Metadata {
         self.state().hooks.recalled.notify_one();
     }
 
+    /// Acknowledges [`Recall::MappedPages`].
+    pub fn written_back(&self) {
+        self.state().hooks.write_backs.finish();
+        self.session.work.notify_one();
+        self.state().hooks.recalled.notify_one();
+    }
+
     /// Releases a lease that no writer holds, if there is one.
     pub async fn release_spare_lease(&self, ino: Ino) {
         let epoch = {
@@ -148,6 +157,9 @@ pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
             }
             if std::mem::take(&mut state.hooks.was_reclaimed) {
                 return Some(Recall::AllLeases);
+            }
+            if state.hooks.write_backs.start() {
+                return Some(Recall::MappedPages);
             }
             if state.hooks.flushes.start() {
                 state.send_now();

@@ -142,7 +142,7 @@ impl<H: Hooks> Source<'_, H> {
         let requested = {
             let mut state = self.state();
             // Must precede the first renewal, or the NameNode concludes that this client cannot flush.
-            if let Some(message) = state.hooks.next_message() {
+            while let Some(message) = state.hooks.next_message() {
                 append_frame(&mut batch, &message);
             }
             std::mem::take(&mut state.renewals.renew_now) && state.renewals.is_renewal_cheap()

@@ -51,7 +51,7 @@ impl State {
         if opened.write && ino.is_in_snapshot() && !self.client.is_restricted() {
             return Err(Errno::EROFS);
         }
-        let file = self.begin_open(ino, opened).await?;
+        let file = self.begin_open(ino, opened, requester.thread).await?;
         match self
             .finish_open(ticket, requester, &file, kill_set_id)
             .await
@@ -65,13 +65,14 @@ impl State {
     }
 
     /// Registers the open first, so that the inode survives a concurrent unlink.
-    async fn begin_open(&self, ino: Ino, opened: OpenMode) -> Result<OpenFile, Errno> {
+    async fn begin_open(&self, ino: Ino, opened: OpenMode, thread: u32) -> Result<OpenFile, Errno> {
         self.client.note_open(ino);
         self.inodes.opening(ino);
         match self.client.open_read(ino).await {
             Ok(reader) => Ok(OpenFile {
                 ino,
                 opened,
+                is_opener_visible: crate::procfs::is_visible(thread),
                 reader,
                 writer: OnceCell::new(),
                 closing: Mutex::default(),
@@ -217,7 +218,9 @@ impl State {
             // Another mount just created an entry of another type. The kernel repeats the lookup.
             return Err(Errno::ESTALE);
         }
-        let made = self.open_created(&caller, attr, opened).await?;
+        let made = self
+            .open_created(&caller, attr, opened, ticket.thread)
+            .await?;
         self.record_entry(at.base, name_of(&at), &made.0, ticket.arrived);
         Ok(made)
     }
@@ -237,7 +240,9 @@ impl State {
         self.changed();
         let attr = made.map_err(|error| failed("open with O_TMPFILE", &error))?;
         let ino = attr.ino;
-        let made = self.open_created(caller, attr, opened).await?;
+        let made = self
+            .open_created(caller, attr, opened, ticket.thread)
+            .await?;
         if self.inodes.has_no_permissions(dir) {
             self.inodes.mark_copy_up(ino);
         }
@@ -249,8 +254,9 @@ impl State {
         caller: &Caller,
         attr: Attr,
         opened: OpenMode,
+        thread: u32,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
-        let file = self.begin_open(attr.ino, opened).await?;
+        let file = self.begin_open(attr.ino, opened, thread).await?;
         match self.finish_create(caller, &file, attr).await {
             Ok((attr, flags)) => {
                 let shown = self.present(attr, true);

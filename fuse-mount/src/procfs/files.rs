@@ -31,14 +31,41 @@ pub(crate) fn has_mapped(pid: u32, ino: Ino) -> bool {
     parse_mapped(&maps, ino)
 }
 
-fn parse_mapped(maps: &[u8], ino: Ino) -> bool {
-    maps.split(|byte| *byte == b'\n').any(|line| {
+/// The inode numbers, on any filesystem, that visible processes have mapped shared. A read-only mapping may have been
+/// writable. `None` if a process cannot be inspected.
+pub(crate) async fn mapped_files() -> Option<BTreeSet<Ino>> {
+    super::reader::isolated(|| {
+        let mut all = BTreeSet::new();
+        for entry in std::fs::read_dir("/proc").ok()?.flatten() {
+            let Ok(pid) = entry.file_name().to_string_lossy().parse() else {
+                continue;
+            };
+            match read(pid, "maps") {
+                Some(maps) => all.extend(shared_mappings(&maps).map(|(ino, _)| ino)),
+                None if entry.path().exists() => return None,
+                None => {}
+            }
+        }
+        Some(all)
+    })
+    .await
+}
+
+/// The inode of each shared mapping, and whether it is writable.
+fn shared_mappings(maps: &[u8]) -> impl Iterator<Item = (Ino, bool)> {
+    maps.split(|byte| *byte == b'\n').filter_map(|line| {
         // The fields are address, permissions, offset, device, inode and path.
         let mut words = line.split(u8::is_ascii_whitespace).skip(1);
-        let rights = words.next().unwrap_or_default();
-        let number = words.nth(2).and_then(|word| std::str::from_utf8(word).ok());
-        matches!(rights, [_, b'w', _, b's']) && number.and_then(|n| n.parse().ok()) == Some(ino.0)
+        let [_, write, _, b's'] = words.next()? else {
+            return None;
+        };
+        let number = std::str::from_utf8(words.nth(2)?).ok()?.parse().ok()?;
+        Some((Ino(number), *write == b'w'))
     })
+}
+
+fn parse_mapped(maps: &[u8], ino: Ino) -> bool {
+    shared_mappings(maps).any(|mapping| mapping == (ino, true))
 }
 
 #[cfg(test)]

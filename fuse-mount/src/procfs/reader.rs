@@ -26,7 +26,7 @@ pub(crate) async fn after_reply<F: Future>(work: F) -> F::Output {
     ANSWERED.scope((), work).await
 }
 
-pub(super) fn is_visible(thread: u32) -> bool {
+pub(crate) fn is_visible(thread: u32) -> bool {
     thread != 0 && *IS_OURS && ANSWERED.try_get().is_err()
 }
 

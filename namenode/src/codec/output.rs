@@ -60,6 +60,8 @@ pub enum Sent {
     MeasureLink,
     /// Truncate replicas.
     OrderShorten,
+    /// Write the changed pages of shared mappings.
+    WriteBack,
 }
 
 /// The events that are sent to connections.
@@ -97,6 +99,7 @@ impl Outputs {
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
             ("order_shorten", 2, Sent::OrderShorten),
+            ("request_write_back", 2, Sent::WriteBack),
             ("order_link_check", 2, Sent::MeasureLink),
         ];
         all.into_iter()
@@ -272,6 +275,9 @@ pub(crate) fn message_for(
         (Sent::OrderShorten, [_, replicas]) => order(Order::Shorten {
             replicas: decode(replicas)?,
         }),
+        (Sent::WriteBack, [_, number]) => FromNameNode::WriteBack {
+            number: decode(number)?,
+        },
         (Sent::Sync, [_, number]) => FromNameNode::Flush {
             number: decode(number)?,
         },

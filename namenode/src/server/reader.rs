@@ -547,6 +547,9 @@ impl Reader {
                     self.queue(Payload::Flushed { session, number }).await?
                 }
                 ToNameNode::Release { .. } => {}
+                ToNameNode::WrittenBack { number } => {
+                    self.answered("reports_write_back", session, number).await?
+                }
                 other => self.read_message(other, "client").await?,
             }
         }
@@ -699,7 +702,9 @@ impl Reader {
                     .await?
                 }
                 ToNameNode::Copying { copies } => self.copies(node, &copies).await?,
-                ToNameNode::Flushed { number } => self.synced(node, number).await?,
+                ToNameNode::Flushed { number } => {
+                    self.answered("reports_sync", node, number).await?
+                }
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 ToNameNode::Release { .. } => {}
                 _ => return Err(Disconnect::Unexpected("DataNode")),

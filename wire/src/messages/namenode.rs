@@ -286,6 +286,11 @@ pub enum ToNameNode {
         /// The newest rule level whose requests and orders it knows.
         level: u32,
     },
+    /// Acknowledges every [`FromNameNode::WriteBack`] of this connection up to a number.
+    WrittenBack {
+        /// The number.
+        number: u64,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -514,6 +519,11 @@ pub enum FromNameNode {
     Relayed {
         /// The next bytes.
         bytes: Blob,
+    },
+    /// Asks a client to write the pages that programs have changed through shared mappings, before a snapshot.
+    WriteBack {
+        /// Returned in [`ToNameNode::WrittenBack`].
+        number: u64,
     },
 }
 

@@ -46,4 +46,6 @@ pub fn messages(book: &mut Book) {
             level: 3,
         },
     );
+    book.add("write_back", &FromNameNode::WriteBack { number: 3 });
+    book.add("written_back", &ToNameNode::WrittenBack { number: 3 });
 }

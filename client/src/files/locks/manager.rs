@@ -40,12 +40,16 @@ pub enum LockOutcome {
 /// Tells whether the process with a given PID has a writable mapping of an inode.
 pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
+/// Writes the pages that programs have changed through shared mappings.
+pub type WriteMappedPages = Box<dyn Fn() -> boomfs_io::Boxed<'static, ()> + Send + Sync>;
+
 /// What the locks in all partitions of a client share.
 #[derive(Default)]
 pub struct SharedLockState {
     /// The open files and background closes of each partition.
     partitions: Mutex<Vec<(Arc<FileTable>, Arc<BackgroundCloses>)>>,
     pub is_mapped: OnceLock<IsMapped>,
+    pub write_mapped_pages: OnceLock<WriteMappedPages>,
     /// The number of lock requests that the NameNodes have granted.
     grants: AtomicU64,
 }
@@ -93,6 +97,12 @@ impl Locks {
         let inspect = move || pids.into_iter().any(is_mapped);
         let found = self.meta.io.isolated(limits::INSPECTION_TIMEOUT, inspect);
         found.await.unwrap_or(true)
+    }
+
+    pub async fn write_mapped_pages(&self) {
+        if let Some(write) = self.shared.write_mapped_pages.get() {
+            write().await;
+        }
     }
 
     /// The locks to publish to other clients.

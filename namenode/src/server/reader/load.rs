@@ -80,10 +80,16 @@ impl Reader {
         self.queue_load("reports_copies", row).await
     }
 
-    pub(super) async fn synced(&mut self, node: u64, number: u64) -> Result<(), Disconnect> {
+    /// A DataNode or a session has completed a numbered request.
+    pub(super) async fn answered(
+        &mut self,
+        event: &str,
+        peer: u64,
+        number: u64,
+    ) -> Result<(), Disconnect> {
         let mut row = Packer::new();
-        row.conn(self.conn.id).uint(node).uint(number);
-        self.queue_load("reports_sync", row).await
+        row.conn(self.conn.id).uint(peer).uint(number);
+        self.queue_load(event, row).await
     }
 
     pub(super) async fn partitions(
