@@ -301,6 +301,10 @@ impl Link {
                 self.changes(writer, &batch).await?;
             }
             queue.sent(batch.number);
+            for positions in batch.positions.chunks(REPORT_BATCH).map(<[_]>::to_vec) {
+                self.send(writer, &ToNameNode::Positions { positions })
+                    .await?;
+            }
             if let Some(number) = batch.synced {
                 self.send(writer, &ToNameNode::Flushed { number }).await?;
             }
@@ -574,6 +578,10 @@ impl Orders {
             Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
             Order::Fence { blocks } => blocks.iter().map(|(block, ..)| *block).find(is_foreign),
             Order::Shorten { replicas } => replicas.iter().map(|r| r.block).find(is_foreign),
+            Order::NotePositions { positions } => {
+                positions.iter().map(|at| at.block).find(is_foreign)
+            }
+            Order::ReportPositions => None,
         };
         if let Some(block) = foreign {
             return tracing::error!(
@@ -607,6 +615,13 @@ impl Orders {
             Order::Shorten { replicas } => {
                 boomfs_io::spawn(self.context.store.clone().shorten(replicas));
             }
+            Order::NotePositions { positions } => {
+                self.context.store.note_positions(&positions).await
+            }
+            Order::ReportPositions => match self.context.store.positions(partition).await {
+                Ok(positions) => self.queue.report_positions(positions),
+                Err(e) => tracing::error!("cannot read the positions of blocks for a restore: {e}"),
+            },
             Order::Fence { blocks } => {
                 // Concurrently, so that the replicas share a sync of the journal.
                 for (block, generation, least, length) in blocks {

@@ -2,7 +2,7 @@
 
 use crate::mutex::lock;
 use boomfs_io::{Io, watch};
-use boomfs_wire::{BlockId, ReplicaInfo};
+use boomfs_wire::{BlockId, BlockPosition, ReplicaInfo};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,6 +29,7 @@ struct Waiting {
     added: u64,
     /// The request for a sync that is to be answered.
     synced: Option<u64>,
+    positions: Vec<BlockPosition>,
 }
 
 /// Unsent changes for one NameNode.
@@ -58,6 +59,7 @@ pub(crate) struct Batch {
     pub number: u64,
     /// The request for a sync that is to be answered.
     pub synced: Option<u64>,
+    pub positions: Vec<BlockPosition>,
 }
 
 impl Queue {
@@ -107,6 +109,7 @@ impl Queue {
             full: std::mem::take(&mut w.overflow),
             number: w.added,
             synced: w.synced.take(),
+            positions: std::mem::take(&mut w.positions),
         }
     }
 
@@ -130,6 +133,12 @@ impl Queue {
             now.leads = leads;
             other
         });
+    }
+
+    pub fn report_positions(&self, positions: Vec<BlockPosition>) {
+        let mut w = self.lock();
+        (w.positions, w.urgent) = (positions, true);
+        self.wake.notify_one();
     }
 
     /// Answers a request for a sync.

@@ -12,6 +12,7 @@ mod journal;
 mod layout;
 mod new_blocks;
 mod packing;
+mod positions;
 mod recheck;
 mod recover;
 mod replica;
@@ -76,6 +77,9 @@ pub(crate) struct Store {
     /// The bytes that the next checkpoint will release by packing, as of the last tick.
     packing_gain: AtomicU64,
     flushing: tokio::sync::Mutex<checkpoint::Progress>,
+    /// The entries that the file of positions lacks, and its length after the last rewrite.
+    unsaved_positions: tokio::sync::Mutex<Vec<u8>>,
+    positions_len: AtomicU64,
     shortening: tokio::sync::Mutex<()>,
     /// When replicas were shortened, in monotonic ns, and their lengths before.
     shortened: Mutex<BTreeMap<(BlockId, Generation), (u64, u64)>>,
@@ -154,6 +158,8 @@ impl Store {
             flushing: tokio::sync::Mutex::new(checkpoint::Progress::new(old)),
             shortening: tokio::sync::Mutex::default(),
             shortened: Mutex::default(),
+            unsaved_positions: tokio::sync::Mutex::default(),
+            positions_len: AtomicU64::new(0),
             unreadable,
         })
     }

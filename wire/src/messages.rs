@@ -17,7 +17,7 @@ pub mod role;
 mod status;
 
 pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
-pub use block::{CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
+pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
 pub use command::{CLONE_STEP, MAX_EXPECTED_NAMES, Op};

@@ -64,6 +64,7 @@ impl Store {
         self.shared.disk_space.refresh().await;
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
+        self.save_positions().await;
         self.unload_packed();
         self.estimate_packing_gain();
         self.shared.segments.close_excess();
@@ -279,6 +280,7 @@ impl Store {
     /// Flushes and checkpoints everything for a clean shutdown.
     pub async fn close(&self) {
         self.flush_since(u64::MAX).await;
+        self.save_positions().await;
         let left = self.flushing.lock().await.old.is_some();
         for due in [left, !self.shared.journal.is_idle()] {
             if due && self.shared.journal.failed().is_none() {

@@ -231,6 +231,11 @@ impl Paths {
         self.root.join("blocks.index")
     }
 
+    /// The positions of blocks in their files.
+    pub fn positions(&self) -> PathBuf {
+        self.root.join("positions")
+    }
+
     /// The directory of deleted replicas.
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")

@@ -62,6 +62,10 @@ pub enum Sent {
     OrderShorten,
     /// Write the changed pages of shared mappings.
     WriteBack,
+    /// Remember where blocks belong.
+    NotePositions,
+    /// Report where blocks belong.
+    ReportPositions,
 }
 
 /// The events that are sent to connections.
@@ -100,6 +104,8 @@ impl Outputs {
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
             ("order_shorten", 2, Sent::OrderShorten),
             ("request_write_back", 2, Sent::WriteBack),
+            ("order_note_positions", 2, Sent::NotePositions),
+            ("order_report_positions", 1, Sent::ReportPositions),
             ("order_link_check", 2, Sent::MeasureLink),
         ];
         all.into_iter()
@@ -278,6 +284,10 @@ pub(crate) fn message_for(
         (Sent::WriteBack, [_, number]) => FromNameNode::WriteBack {
             number: decode(number)?,
         },
+        (Sent::NotePositions, [_, positions]) => order(Order::NotePositions {
+            positions: decode(positions)?,
+        }),
+        (Sent::ReportPositions, [_]) => order(Order::ReportPositions),
         (Sent::Sync, [_, number]) => FromNameNode::Flush {
             number: decode(number)?,
         },

@@ -707,6 +707,7 @@ impl Reader {
                 }
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 ToNameNode::Release { .. } => {}
+                ToNameNode::Positions { positions } => self.positions(node, &positions).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }
         }

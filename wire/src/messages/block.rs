@@ -43,3 +43,14 @@ pub struct ReplicaInfo {
     /// Its length on this node, bytes.
     pub length: u64,
 }
+
+/// The file and offset at which a block has replaced a shared one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockPosition {
+    /// The new block.
+    pub block: BlockId,
+    /// The file.
+    pub ino: crate::ids::Ino,
+    /// The offset of the block in the file, bytes.
+    pub offset: u64,
+}

@@ -1,8 +1,8 @@
 //! The NameNode protocol.
 
 use super::{
-    Answer, BlockToken, BlockTokenKeys, Caller, Failure, NodeAddr, Op, PartitionAddresses,
-    QueryPage, QueryRequest, ReadOp, ReplicaInfo, Site,
+    Answer, BlockPosition, BlockToken, BlockTokenKeys, Caller, Failure, NodeAddr, Op,
+    PartitionAddresses, QueryPage, QueryRequest, ReadOp, ReplicaInfo, Site,
 };
 use crate::blob::Blob;
 use crate::frame::Message;
@@ -291,6 +291,11 @@ pub enum ToNameNode {
         /// The number.
         number: u64,
     },
+    /// Part of what a DataNode has kept of [`Order::NotePositions`].
+    Positions {
+        /// The blocks.
+        positions: Vec<BlockPosition>,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -558,6 +563,13 @@ pub enum Order {
         /// The replicas as they should be.
         replicas: Vec<ReplicaInfo>,
     },
+    /// Remember where blocks belong, in case the metadata is restored from an earlier backup.
+    NotePositions {
+        /// The blocks.
+        positions: Vec<BlockPosition>,
+    },
+    /// Send [`ToNameNode::Positions`].
+    ReportPositions,
 }
 
 impl Message for ToNameNode {

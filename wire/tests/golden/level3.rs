@@ -1,7 +1,7 @@
 //! The messages of rule level 3.
 
 use super::*;
-use boomfs_wire::Reclaimed;
+use boomfs_wire::{BlockPosition, Reclaimed};
 
 pub fn messages(book: &mut Book) {
     let op = Op::ReclaimSession {
@@ -48,4 +48,22 @@ pub fn messages(book: &mut Book) {
     );
     book.add("write_back", &FromNameNode::WriteBack { number: 3 });
     book.add("written_back", &ToNameNode::WrittenBack { number: 3 });
+    let positions = vec![BlockPosition {
+        block: BlockId(12),
+        ino: Ino(5),
+        offset: 4096,
+    }];
+    let order = Order::NotePositions {
+        positions: positions.clone(),
+    };
+    book.add(
+        "order_note_positions",
+        &FromNameNode::Order { ballot: 16, order },
+    );
+    let order = Order::ReportPositions;
+    book.add(
+        "order_report_positions",
+        &FromNameNode::Order { ballot: 16, order },
+    );
+    book.add("positions", &ToNameNode::Positions { positions });
 }

@@ -5,7 +5,7 @@ use super::error::Disconnect;
 use crate::codec::event;
 use crate::codec::packer::Packer;
 use crate::server::queue::Payload;
-use boomfs_wire::{BlockId, ClusterId, MAX_READ_RATES, NodeId};
+use boomfs_wire::{BlockId, BlockPosition, ClusterId, MAX_READ_RATES, NodeId};
 
 /// The leader has no more copies in progress than this (`rules/blocks/repair.olg`).
 const MAX_COPIES: usize = 8192;
@@ -90,6 +90,23 @@ impl Reader {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(peer).uint(number);
         self.queue_load(event, row).await
+    }
+
+    pub(super) async fn positions(
+        &mut self,
+        node: u64,
+        positions: &[BlockPosition],
+    ) -> Result<(), Disconnect> {
+        for some in positions.chunks(super::CHANGES_PIECE) {
+            let mut row = Packer::new();
+            row.conn(self.conn.id).uint(node).open();
+            for at in some {
+                row.ints([at.block.0, at.ino.0, at.offset]);
+            }
+            row.close();
+            self.queue_load("reports_block_positions", row).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn partitions(
