@@ -58,7 +58,11 @@ impl Subject {
             Op::UnshareBlock { ino, .. } | Op::ReplaceBlock { ino, .. } => {
                 Subject::ino("copy shared block", *ino)
             }
-            Op::CloneBlocks { .. } => Subject::bare("clone"),
+            Op::CloneBlocks { .. }
+            | Op::CloneInode { .. }
+            | Op::CloneUnnamed { .. }
+            | Op::AttachDirectory { .. } => Subject::bare("clone"),
+            Op::RestoreInode { ino, .. } => Subject::ino("restore", *ino),
             Op::CreateSnapshot { .. } => Subject::bare("create snapshot"),
             Op::DeleteSnapshot { .. } => Subject::bare("delete snapshot"),
             Op::RenameSnapshot { .. } => Subject::bare("rename snapshot"),

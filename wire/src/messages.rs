@@ -9,6 +9,7 @@ mod datanode;
 mod gateway;
 mod inode;
 mod namenode;
+mod nested;
 mod observer;
 mod partition;
 mod query;
@@ -20,7 +21,7 @@ pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
 pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
-pub use command::{CLONE_STEP, MAX_EXPECTED_NAMES, Op};
+pub use command::{CLONE_STEP, MAX_CLONED_BLOCKS, MAX_EXPECTED_NAMES, Op};
 pub use datanode::{
     FileRange, FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock,
     PacketRange, Seek, ToDataNode,

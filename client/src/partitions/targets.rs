@@ -33,6 +33,8 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         Op::Link { ino, at } => return Some((entry(at), Some(Target::Inode(*ino)))),
         Op::Mkdir { at, .. }
         | Op::MakeDirectories { at, .. }
+        | Op::CloneInode { at, .. }
+        | Op::AttachDirectory { at, .. }
         | Op::Create { at, .. }
         | Op::CreateStream { at, .. }
         | Op::Symlink { at, .. }
@@ -64,6 +66,8 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::UnshareBlock { ino, .. }
         | Op::ReplaceBlock { ino, .. }
         | Op::CloneBlocks { ino, .. }
+        | Op::RestoreInode { ino, .. }
+        | Op::CloneUnnamed { dir: ino, .. }
         | Op::HoldSnapshot { ino }
         | Op::CreateSnapshot { dir: ino, .. }
         | Op::DeleteSnapshot { dir: ino, .. }

@@ -3,9 +3,7 @@
 #[cfg(doc)]
 use super::{Answer, CHUNK, GatewayInfo, ToDataNode, role};
 use super::{At, Caller, FileLock, Kind, Limits, Mode, Name, SetTime, Xattr};
-use crate::frame::{FrameError, codec};
 use crate::ids::{BlockId, ClusterId, Generation, Ino, NodeId};
-use bincode::Options;
 use serde::{Deserialize, Serialize};
 
 /// A command: a logged request that changes replicated state and executes exactly once.
@@ -735,42 +733,43 @@ pub enum Op {
         /// Its mode; by default that of the nearest existing directory. The owner can also write and search the others.
         mode: Option<Mode>,
     },
+    /// Creates a copy of an inode, with its attributes and blocks but without entries. Answer: [`Answer::Attr`].
+    CloneInode {
+        /// Its name.
+        at: At,
+        /// An inode of the same partition, which may be in a snapshot.
+        source: Ino,
+        /// Replaces an existing entry other than a directory.
+        replace: bool,
+    },
+    /// Like [`Op::CloneInode`], without a name. A file lasts while it is open, and a directory until the session ends.
+    CloneUnnamed {
+        /// The directory whose quota applies.
+        dir: Ino,
+        /// A regular file or a directory.
+        source: Ino,
+    },
+    /// Names a directory from [`Op::CloneUnnamed`]. Answer: [`Answer::Done`].
+    AttachDirectory {
+        /// Its name.
+        at: At,
+        /// The directory.
+        dir: Ino,
+    },
+    /// Gives an inode the attributes and blocks of another. Answer: [`Answer::Done`].
+    RestoreInode {
+        /// The inode to change.
+        ino: Ino,
+        /// An inode of the same partition, type and block size, which may be in a snapshot.
+        source: Ino,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.
 pub const CLONE_STEP: u64 = 1024;
 
+/// The longest source of an [`Op::CloneInode`] and the like, in blocks. A longer one gets E2BIG.
+pub const MAX_CLONED_BLOCKS: u64 = 16_384;
+
 /// The most path components in an [`Op::IfPaths`].
 pub const MAX_EXPECTED_NAMES: usize = 512;
-
-impl Op {
-    /// Wraps this command in [`Op::Once`]. It is nested as bytes, so that decoding a message never recurses.
-    ///
-    /// # Errors
-    /// The command is too large for a message.
-    pub fn once(&self, key: Vec<u8>) -> Result<Op, FrameError> {
-        let command = self.to_bytes()?;
-        Ok(Op::Once { key, command })
-    }
-
-    /// Wraps this command in [`Op::IfPaths`].
-    ///
-    /// # Errors
-    /// The command is too large for a message.
-    pub fn if_paths(&self, paths: Vec<(At, Ino)>) -> Result<Op, FrameError> {
-        let command = self.to_bytes()?;
-        Ok(Op::IfPaths { paths, command })
-    }
-
-    fn to_bytes(&self) -> Result<Vec<u8>, FrameError> {
-        codec().serialize(self).map_err(|e| FrameError::Encode {
-            kind: 0,
-            why: e.to_string(),
-        })
-    }
-
-    /// Decodes the command in [`Op::Once`] or [`Op::IfPaths`]; `None` if it is malformed.
-    pub fn from_bytes(command: &[u8]) -> Option<Op> {
-        codec().deserialize(command).ok()
-    }
-}

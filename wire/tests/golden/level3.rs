@@ -66,4 +66,20 @@ pub fn messages(book: &mut Book) {
         &FromNameNode::Order { ballot: 16, order },
     );
     book.add("positions", &ToNameNode::Positions { positions });
+    let at = || At {
+        base: Ino(4),
+        path: vec![b"a".to_vec()],
+    };
+    let (ino, dir, source) = (Ino(5), Ino(6), Ino(7));
+    book.op(
+        "clone_inode",
+        Op::CloneInode {
+            at: at(),
+            source,
+            replace: true,
+        },
+    );
+    book.op("clone_unnamed", Op::CloneUnnamed { dir, source });
+    book.op("attach_directory", Op::AttachDirectory { at: at(), dir });
+    book.op("restore_inode", Op::RestoreInode { ino, source });
 }
