@@ -62,6 +62,7 @@ impl Subject {
             | Op::CloneInode { .. }
             | Op::CloneUnnamed { .. }
             | Op::AttachDirectory { .. } => Subject::bare("clone"),
+            Op::Concat { ino, .. } => Subject::ino("concat", *ino),
             Op::RestoreInode { ino, .. } => Subject::ino("restore", *ino),
             Op::CreateSnapshot { .. } => Subject::bare("create snapshot"),
             Op::DeleteSnapshot { .. } => Subject::bare("delete snapshot"),

@@ -68,6 +68,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::CloneBlocks { ino, .. }
         | Op::RestoreInode { ino, .. }
         | Op::CloneUnnamed { dir: ino, .. }
+        | Op::Concat { ino, .. }
         | Op::HoldSnapshot { ino }
         | Op::CreateSnapshot { dir: ino, .. }
         | Op::DeleteSnapshot { dir: ino, .. }

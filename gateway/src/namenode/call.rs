@@ -169,8 +169,13 @@ impl Call<'_> {
 
     /// Runs a command that is safe to repeat. It is repeated if the gateway's session had expired.
     pub async fn command(&self, path: &str, op: Op) -> Result<Answer> {
+        self.command_as(self.caller(), path, op).await
+    }
+
+    /// Like [`Call::command`], with other permissions than the user's.
+    pub async fn command_as(&self, caller: &Caller, path: &str, op: Op) -> Result<Answer> {
         self.check_writable(path, &op).await?;
-        self.send(self.caller(), path, op).await
+        self.send(caller, path, op).await
     }
 
     /// In safe mode, only files that are already open can be changed.

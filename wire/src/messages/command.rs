@@ -763,6 +763,19 @@ pub enum Op {
         /// An inode of the same partition, type and block size, which may be in a snapshot.
         source: Ino,
     },
+    /// Gives a file the blocks of another and unlinks its parts, unless any has changed. Answer: [`Answer::Done`].
+    Concat {
+        /// The file to change.
+        ino: Ino,
+        /// Its [`Attr::contents`](super::Attr::contents).
+        contents: u64,
+        /// The file from [`Op::CloneUnnamed`] to which the parts were appended.
+        result: Ino,
+        /// The directory of the parts.
+        dir: Ino,
+        /// The name, inode and data version of each part.
+        parts: Vec<(Name, Ino, u64)>,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

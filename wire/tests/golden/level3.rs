@@ -82,4 +82,14 @@ pub fn messages(book: &mut Book) {
     book.op("clone_unnamed", Op::CloneUnnamed { dir, source });
     book.op("attach_directory", Op::AttachDirectory { at: at(), dir });
     book.op("restore_inode", Op::RestoreInode { ino, source });
+    book.op(
+        "concat",
+        Op::Concat {
+            ino,
+            contents: 8,
+            result: source,
+            dir,
+            parts: vec![(b"b".to_vec(), Ino(9), 10)],
+        },
+    );
 }

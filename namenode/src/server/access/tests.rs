@@ -113,7 +113,7 @@ fn each_operation_needs_its_privilege() {
         ),
         (
             "ok ok EPERM EPERM EROFS",
-            "Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
+            "Concat Once CreateStream OpenStream FenceStream AcquireStreamLease CloseStream RecoverStream RenewStreams \
              RegisterGateway Stream Outcome FindAccount FindGroup Credential RenameAcrossQuotas IssueDelegationToken \
              RenewDelegationToken CancelDelegationToken AuthorizeLogin PinBlocks ListPacked MakeDirectories \
              SetHdfsSafeMode HdfsSafeMode CountRewrite CreateSnapshot DeleteSnapshot RenameSnapshot SnapshottableDirs",
