@@ -40,17 +40,19 @@ impl Check {
     /// `warning`, the cause and the remedy. Findings without a path belong to the root.
     pub fn query(&self, path: &[u8]) -> String {
         let shared = RULES.split(HEADING).next().unwrap_or_default();
-        let paths = match path {
-            b"/" => "Paths := list<Path> { fqpath(Path, Ino) }".to_owned(),
-            _ => format!(
-                "Paths := list<Path> {{ fqpath(Path, Ino), starts_with(Path + \"/\", {}) }}, Paths != []",
-                literal(&[path, b"/"].concat())
-            ),
-        };
+        let prefix = literal(&[path.strip_suffix(b"/").unwrap_or(path), b"/"].concat());
+        let is_inside = |path| format!("starts_with({path} + \"/\", {prefix})");
+        let (rules, inside, was_inside) = (self.rules, is_inside("Path"), is_inside("Original"));
+        let required = if path == b"/" { "" } else { ", Paths != []" };
         let columns = "Ino, Severity, Cause, Remedy";
         format!(
-            "{shared}{}\n? r(Paths, {columns}) :- finding({columns}), {paths};",
-            self.rules
+            "{shared}{rules}
+            damaged_paths(Ino, Cause, Remedy, set<Path>) :-
+                snapshot_finding(Ino, Path, Original, Cause, Remedy), {inside} || {was_inside};
+            located(Paths, Ino, \"error\", Cause, Remedy) :- damaged_paths(Ino, Cause, Remedy, Paths);
+            located(Paths, {columns}) :-
+                finding({columns}), Paths := list<Path> {{ fqpath(Path, Ino), {inside} }}{required};
+            ? r(Paths, {columns}) :- located(Paths, {columns});"
         )
     }
 }

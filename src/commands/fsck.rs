@@ -5,7 +5,7 @@ use crate::errors::Reported;
 use crate::options::{ClusterOptions, RemotePath};
 use crate::{connection, output};
 use anyhow::{Context, ensure};
-use boomfs_client::{Client, QueryRequest};
+use boomfs_client::{Client, Kind, QueryRequest};
 use boomfs_namenode::fsck;
 use serde::Deserialize;
 use serde_json::json;
@@ -63,6 +63,8 @@ async fn check(client: &Client, args: &Args) -> anyhow::Result<(u64, u64)> {
     let (mut damage, mut warnings) = (0, 0);
     for (partition, client, top) in &partitions {
         let name = partitions::name(partition);
+        // Findings without a path belong to the whole partition.
+        let top: &[u8] = if *top == partition.path { b"/" } else { top };
         let (found, warned) = match check_partition(client, top, args).await {
             Err(why) if partitions.len() > 1 => {
                 let finding = Finding {
@@ -89,17 +91,8 @@ async fn check(client: &Client, args: &Args) -> anyhow::Result<(u64, u64)> {
 
 /// Like [`check`], for the tree at `path` in one partition.
 async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::Result<(u64, u64)> {
-    let literal = boomfs_wire::text::literal(path);
-    let found = client
-        .query(&format!("? r(Ino) :- fqpath({literal}, Ino);"), 1)
-        .await?;
-    if found.rows.is_empty() {
-        let attr = client.lookup(&ADMIN, &args.path.at(), false).await;
-        attr.with_context(|| args.path.to_string())?;
-        anyhow::bail!(
-            "{}: the path leads through a symbolic link; name its target",
-            args.path
-        );
+    if path != b"/" {
+        require_direct_path(client, path, args).await?;
     }
     state::await_safe_mode_end(client).await?;
     let (mut damage, mut warnings) = (0, 0);
@@ -125,6 +118,26 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
         checked.with_context(|| format!("cannot complete the check {}", check.name))?;
     }
     Ok((damage, warnings))
+}
+
+/// Fails unless the path exists and leads through no symbolic link, as the paths of findings do.
+async fn require_direct_path(client: &Client, path: &[u8], args: &Args) -> anyhow::Result<()> {
+    let literal = boomfs_wire::text::literal(path);
+    let query = format!("? r(Ino) :- fqpath({literal}, Ino);");
+    if !client.query(&query, 1).await?.rows.is_empty() {
+        return Ok(());
+    }
+    // It may be in a snapshot.
+    for step in args.path.steps() {
+        let attr = client.lookup(&ADMIN, &step.at(), false).await;
+        let is_link = attr.with_context(|| args.path.to_string())?.kind == Kind::Symlink;
+        ensure!(
+            !is_link,
+            "{}: the path leads through a symbolic link; name its target",
+            args.path
+        );
+    }
+    Ok(())
 }
 
 fn print(check: &str, finding: &Finding, as_json: bool) -> anyhow::Result<()> {
