@@ -124,6 +124,14 @@ impl File {
         }
     }
 
+    /// The inode number, which all hard links of a file share.
+    pub fn inode(&self) -> io::Result<u64> {
+        match &self.0 {
+            Inner::Real(file) => Ok(std::os::unix::fs::MetadataExt::ino(&file.metadata()?)),
+            Inner::Sim(file) => Ok(file.ino),
+        }
+    }
+
     /// Length in bytes.
     pub async fn len(&self) -> io::Result<u64> {
         match &self.0 {

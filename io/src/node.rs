@@ -383,6 +383,14 @@ impl Io {
         }
     }
 
+    /// Gives a file another name, which must not exist.
+    pub async fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        match &self.inner {
+            Inner::Real(_) => real::hard_link(from, to).await,
+            Inner::Sim(node) => node.hard_link(from, to).await,
+        }
+    }
+
     /// Removes a file. Open handles remain valid.
     pub async fn remove_file(&self, p: &Path) -> io::Result<()> {
         match &self.inner {

@@ -270,6 +270,11 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> io::Result<()> {
     on_path(from, move |from| fs::rename(from, to)).await
 }
 
+pub(crate) async fn hard_link(from: &Path, to: &Path) -> io::Result<()> {
+    let to = to.to_owned();
+    on_path(from, move |from| fs::hard_link(from, to)).await
+}
+
 pub(crate) async fn remove_file(p: &Path) -> io::Result<()> {
     on_path(p, fs::remove_file).await
 }

@@ -5,20 +5,18 @@
 //! failure keeps a prefix of the rest. Directories themselves are durable immediately.
 
 mod holes;
+mod inode;
 
 use crate::{DirItem, Open, Space};
+use inode::{Image, Inode, PAGE, Page, after_crash, pages_of};
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The unit of allocation and writeback.
-const PAGE: usize = 4096;
-/// Unit that a power cut never tears.
-const SECTOR: usize = 512;
 /// Maximum file size in bytes.
 const MAX_FILE: u64 = 1 << 44;
 /// Maximum unsynced directory changes. Beyond this, the oldest become durable.
@@ -33,73 +31,6 @@ pub enum Unsynced {
     Lost,
     /// Writes survive at random by file, page and sector, along with a prefix of the directory changes.
     Random,
-}
-
-/// `None` is a page of zeros.
-type Page = Option<Arc<[u8; PAGE]>>;
-
-/// Contents of a file. A page that is absent is a hole and takes no space.
-#[derive(Clone, Debug, Default)]
-struct Image {
-    len: u64,
-    pages: BTreeMap<u64, Page>,
-}
-
-impl Image {
-    /// Sets the length and returns the changed pages.
-    fn truncate(&mut self, len: u64) -> Vec<u64> {
-        let gone: Vec<u64> = self.pages.range(pages_of(len)..).map(|(&p, _)| p).collect();
-        for page in &gone {
-            self.pages.remove(page);
-        }
-        let (last, used) = (len / PAGE as u64, (len % PAGE as u64) as usize);
-        let mut changed = gone;
-        if used > 0
-            && let Some(Some(bytes)) = self.pages.get_mut(&last)
-        {
-            Arc::make_mut(bytes)
-                .iter_mut()
-                .skip(used)
-                .for_each(|b| *b = 0);
-            changed.push(last);
-        }
-        self.len = len;
-        changed
-    }
-
-    /// The contents, with holes as zeros.
-    fn bytes(&self) -> Vec<u8> {
-        let mut bytes = vec![0; self.len as usize];
-        for (at, page) in &self.pages {
-            let rest = bytes.get_mut(*at as usize * PAGE..).unwrap_or_default();
-            for (to, from) in rest
-                .iter_mut()
-                .zip(page.iter().flat_map(|page| page.iter()))
-            {
-                *to = *from;
-            }
-        }
-        bytes
-    }
-}
-
-/// Number of pages that `len` bytes touch.
-fn pages_of(len: u64) -> u64 {
-    len.div_ceil(PAGE as u64)
-}
-
-#[derive(Debug, Default)]
-struct Inode {
-    now: Image,
-    synced: Image,
-    dirty: BTreeSet<u64>,
-    syncs_started: u64,
-    sync_done: u64,
-    handles: u32,
-    /// It has a name now.
-    named: bool,
-    /// References from durable and pending directory entries.
-    held: u32,
 }
 
 /// A directory change that is not yet durable.
@@ -296,7 +227,7 @@ impl Disk {
         self.inodes.insert(
             ino,
             Inode {
-                named: true,
+                links: 1,
                 held: 1,
                 ..Inode::default()
             },
@@ -324,6 +255,20 @@ impl Disk {
         };
         self.change(Change::Unlink(p.to_owned()));
         self.unname(ino);
+        Ok(())
+    }
+
+    pub(crate) fn hard_link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        self.check_parent(to)?;
+        let ino = *self.names.get(from).ok_or(Errno::NOENT)?;
+        if self.exists(to) {
+            return fail(Errno::EXIST);
+        }
+        if let Some(inode) = self.inodes.get_mut(&ino) {
+            (inode.links, inode.held) = (inode.links + 1, inode.held + 1);
+        }
+        self.names.insert(to.to_owned(), ino);
+        self.change(Change::Link(to.to_owned(), ino));
         Ok(())
     }
 
@@ -442,7 +387,7 @@ impl Disk {
 
     fn unname(&mut self, ino: u64) {
         if let Some(inode) = self.inodes.get_mut(&ino) {
-            inode.named = false;
+            inode.links = inode.links.saturating_sub(1);
         }
         self.unused(ino);
     }
@@ -452,7 +397,7 @@ impl Disk {
         let Some(inode) = self.inodes.get_mut(&ino) else {
             return;
         };
-        if inode.named || inode.handles > 0 {
+        if inode.links > 0 || inode.handles > 0 {
             return;
         }
         let pages = inode.now.pages.len() as u64;
@@ -675,13 +620,16 @@ impl Disk {
             }
         }
         self.names = self.synced_names.clone();
-        let named: BTreeSet<u64> = self.names.values().copied().collect();
-        self.inodes.retain(|ino, _| named.contains(ino));
+        let mut links = BTreeMap::new();
+        for ino in self.names.values() {
+            *links.entry(*ino).or_insert(0) += 1;
+        }
+        self.inodes.retain(|ino, _| links.contains_key(ino));
         self.used = 0;
-        for inode in self.inodes.values_mut() {
+        for (ino, inode) in &mut self.inodes {
             // An unlinked, closed file has only its synced contents left.
-            let reachable = inode.named || inode.handles > 0;
-            inode.named = true;
+            let reachable = inode.links > 0 || inode.handles > 0;
+            inode.links = links.get(ino).copied().unwrap_or(0);
             inode.handles = 0;
             let left = if reachable && unsynced == Unsynced::Random {
                 after_crash(inode, rng)
@@ -699,63 +647,11 @@ impl Disk {
         for inode in self.inodes.values_mut() {
             inode.handles = 0;
         }
-        let unnamed = self.inodes.iter().filter(|(_, inode)| !inode.named);
+        let unnamed = self.inodes.iter().filter(|(_, inode)| inode.links == 0);
         for ino in unnamed.map(|(ino, _)| *ino).collect::<Vec<_>>() {
             self.unused(ino);
         }
     }
-}
-
-/// A random outcome for a file after a power failure.
-fn after_crash(inode: &Inode, rng: &mut StdRng) -> Image {
-    match rng.random_range(0..3) {
-        0 => return inode.synced.clone(),
-        1 => return inode.now.clone(),
-        _ => {}
-    }
-    let mut left = inode.synced.clone();
-    for page in &inode.dirty {
-        let (old, new) = (inode.synced.pages.get(page), inode.now.pages.get(page));
-        match rng.random_range(0..3) {
-            0 => continue,
-            1 => {
-                let torn = tear(
-                    old.and_then(Option::as_ref),
-                    new.and_then(Option::as_ref),
-                    rng,
-                );
-                left.pages.insert(*page, Some(Arc::new(torn)));
-            }
-            _ => match new {
-                Some(new) => drop(left.pages.insert(*page, new.clone())),
-                None => drop(left.pages.remove(page)),
-            },
-        }
-    }
-    let len = if rng.random_bool(0.5) {
-        inode.now.len
-    } else {
-        inode.synced.len
-    };
-    left.truncate(len);
-    left
-}
-
-/// A page of which some sectors are new.
-fn tear(
-    old: Option<&Arc<[u8; PAGE]>>,
-    new: Option<&Arc<[u8; PAGE]>>,
-    rng: &mut StdRng,
-) -> [u8; PAGE] {
-    let mut page = old.map_or([0; PAGE], |p| **p);
-    let new = new.map_or([0; PAGE], |p| **p);
-    let choice = rng.next_u32();
-    for (i, (to, from)) in page.chunks_mut(SECTOR).zip(new.chunks(SECTOR)).enumerate() {
-        if choice >> i & 1 == 1 {
-            to.copy_from_slice(from);
-        }
-    }
-    page
 }
 
 /// The page at a position, and the part of it up to `end`.

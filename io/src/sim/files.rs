@@ -101,6 +101,13 @@ impl Node {
         self.on_disk(what, |disk| disk.rename(&from, &to)).await
     }
 
+    pub(crate) async fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.file_call("hard_link").await?;
+        let (from, to) = (normalize(from), normalize(to));
+        let what = || format!("link {} to {}", from.display(), to.display());
+        self.on_disk(what, |disk| disk.hard_link(&from, &to)).await
+    }
+
     pub(crate) async fn remove_file(&self, p: &Path) -> io::Result<()> {
         self.file_call("remove_file").await?;
         let p = normalize(p);
@@ -196,7 +203,7 @@ impl Node {
 #[derive(Debug)]
 pub(crate) struct SimFile {
     node: Node,
-    ino: u64,
+    pub(crate) ino: u64,
     path: PathBuf,
     how: Open,
 }
