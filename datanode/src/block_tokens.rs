@@ -152,6 +152,12 @@ impl Authorizer {
                 grant,
                 ..
             }
+            | ToDataNode::Clone {
+                from: block,
+                generation,
+                grant,
+                ..
+            }
             | ToDataNode::Copy {
                 from: block,
                 generation,
@@ -207,6 +213,7 @@ impl Authorizer {
             | ToDataNode::ReadChunks { grant, .. }
             | ToDataNode::Seek { grant, .. }
             | ToDataNode::Copy { grant, .. }
+            | ToDataNode::Clone { grant, .. }
             | ToDataNode::Suspect { grant, .. }
             | ToDataNode::OpenPipeline { grant, .. } => grant.is_some(),
             ToDataNode::Store { blocks, .. } | ToDataNode::StoreCopies { blocks, .. } => {

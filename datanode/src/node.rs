@@ -145,7 +145,10 @@ impl DataNode {
         tasks.spawn(boomfs_io::boxed(every_second(
             context.clone(),
             stop.subscribe(),
-            async |context: &Context| context.store.tidy_segments().await,
+            async |context: &Context| {
+                context.store.tidy_segments().await;
+                context.store.tidy_bases().await;
+            },
         )));
         tasks.spawn(boomfs_io::boxed(quarantine::expire(
             context.io.clone(),

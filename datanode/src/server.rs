@@ -351,6 +351,10 @@ impl Connection {
                 Some(pipeline) => outlined(|| pipeline.copy(copy)).await.map(plain),
                 None => Err(no_pipeline()),
             },
+            clone @ ToDataNode::Clone { .. } => match &mut self.pipeline {
+                Some(pipeline) => outlined(|| pipeline.clone_block(clone)).await.map(plain),
+                None => Err(no_pipeline()),
+            },
             ToDataNode::ClosePipeline => match self.pipeline.take() {
                 Some(pipeline) => outlined(|| pipeline.close()).await.map(plain),
                 None => Err(no_pipeline()),

@@ -3,6 +3,7 @@
 //! **Architecture invariant:** disk updates always run to completion. Callers that can be cancelled by a timeout or
 //! disconnect use [`detached`]. Cancellation would release a lock while a write is still in flight.
 
+mod bases;
 mod checkpoint;
 mod file_index;
 mod flush;
@@ -18,6 +19,7 @@ mod recover;
 mod replica;
 mod segments;
 mod shared;
+mod sharing;
 mod shorten;
 mod space;
 mod sparse;
@@ -80,6 +82,8 @@ pub(crate) struct Store {
     /// The entries that the file of positions lacks, and its length after the last rewrite.
     unsaved_positions: tokio::sync::Mutex<Vec<u8>>,
     positions_len: AtomicU64,
+    /// Keeps a base from getting new users while its unused chunks are determined.
+    reviewing: tokio::sync::RwLock<()>,
     shortening: tokio::sync::Mutex<()>,
     /// When replicas were shortened, in monotonic ns, and their lengths before.
     shortened: Mutex<BTreeMap<(BlockId, Generation), (u64, u64)>>,
@@ -160,6 +164,7 @@ impl Store {
             shortened: Mutex::default(),
             unsaved_positions: tokio::sync::Mutex::default(),
             positions_len: AtomicU64::new(0),
+            reviewing: tokio::sync::RwLock::default(),
             unreadable,
         })
     }
@@ -360,7 +365,8 @@ impl Store {
         };
         self.shared.commit(&record).await?;
         lock(&self.index).remove(&block);
-        self.shared.disk_space.give(replica.footprint());
+        let in_base = self.release_bases(block).await;
+        self.shared.disk_space.adjust(replica.footprint(), in_base);
         let quarantine = self.shared.names.quarantine();
         let moved = async {
             self.shared.io.create_dir_all(&quarantine).await?;
@@ -432,6 +438,13 @@ impl Store {
         }
         let records: Vec<Record> = retired.iter().map(|(r, _)| r.clone()).collect();
         let lsn = self.shared.append_all(&records).await?;
+        // A replica must not return after a crash without its bases.
+        if let Some(shared) = records
+            .iter()
+            .find(|r| lock(&self.shared.bases).shares_files(r.block))
+        {
+            self.shared.sync_journal(shared.block, lsn).await?;
+        }
         for (record, replica) in retired.drain(..) {
             self.trash(&record, &replica).await;
             gone.push(record.block);
@@ -440,7 +453,8 @@ impl Store {
     }
 
     async fn trash(&self, record: &Record, replica: &Replica) {
-        let bytes = replica.footprint();
+        let in_base = self.release_bases(record.block).await;
+        let bytes = replica.footprint().saturating_sub(in_base);
         if replica.is_packed() {
             // Its segment has a trash of its own.
             return self.shared.disk_space.give(bytes);

@@ -226,6 +226,21 @@ impl Pipeline {
         Ok(())
     }
 
+    /// Like [`Pipeline::copy`] for a whole block that no longer changes. The members share its storage.
+    pub async fn clone_block(
+        &mut self,
+        original: &LocatedBlock,
+        deadline: Deadline,
+    ) -> Result<(), Failed> {
+        let clone = ToDataNode::Clone {
+            from: original.block,
+            generation: original.generation,
+            length: original.length,
+            grant: original.grant.clone(),
+        };
+        self.write(&[(clone, Bytes::new())], deadline).await
+    }
+
     /// Closes the pipeline, which finalizes its replicas.
     pub async fn close(&mut self, deadline: Deadline) -> Result<(), Failed> {
         self.write(&[(ToDataNode::ClosePipeline, Bytes::new())], deadline)

@@ -174,7 +174,7 @@ impl State {
                 }
                 None => FromDataNode::Failed(failed(errno::EINVAL, "no pipeline is open")),
             },
-            ToDataNode::Copy { .. } => {
+            ToDataNode::Copy { .. } | ToDataNode::Clone { .. } => {
                 FromDataNode::Failed(failed(errno::EINVAL, "this node copies nothing"))
             }
             ToDataNode::ClosePipeline => match open.take() {

@@ -401,6 +401,24 @@ impl Pipeline {
         Ok(self.both(here, &message, deadline).await)
     }
 
+    /// Makes each member share its own replica of another block.
+    pub async fn clone_block(&mut self, clone: ToDataNode) -> Res<FromDataNode> {
+        let ToDataNode::Clone {
+            from,
+            generation,
+            length,
+            ..
+        } = clone
+        else {
+            return Err(fail(EINVAL, "expected a Clone request"));
+        };
+        let (store, writer) = (self.context.store.clone(), self.writer.clone());
+        let here =
+            detached(async move { store.clone_replica(&writer, from, generation, length).await });
+        let deadline = within(PACKET, Duration::from_secs(2), self.behind);
+        Ok(self.both(here, &clone, deadline).await)
+    }
+
     /// Runs `here` while forwarding `message`. The reply lists the members that failed.
     async fn both(
         &mut self,

@@ -222,6 +222,7 @@ impl Store {
             removed.map_err(|e| crate::errno::disk("cannot remove an old journal", 0, &e))?;
         }
         self.convert_later(&old.blocks);
+        self.review_later(&old.blocks);
         self.unload_packed();
         pending.old = None;
         pending.unfinished = false;

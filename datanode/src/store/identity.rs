@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The latest supported data directory format.
-pub const FORMAT: u64 = 2;
+pub const FORMAT: u64 = 3;
 /// The format of a new directory, which every release opens. It has no segments.
 pub(super) const BASE_FORMAT: u64 = 1;
 
@@ -36,6 +36,10 @@ pub(crate) struct Identity {
 impl Identity {
     pub fn has_segments(&self) -> bool {
         self.format > BASE_FORMAT
+    }
+
+    pub fn has_overlays(&self) -> bool {
+        self.format >= 3
     }
 }
 

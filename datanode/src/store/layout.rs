@@ -171,6 +171,38 @@ pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
     out
 }
 
+/// What the name of a link to a base says (`bases.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LinkName {
+    /// A higher level has the newer version of a chunk.
+    pub level: u32,
+    /// The block whose file the base is or was.
+    pub source: BlockId,
+    /// The length of the file, bytes.
+    pub file_len: u64,
+}
+
+impl LinkName {
+    pub fn suffix(&self) -> String {
+        format!("+{}.{:016x}.{}", self.level, self.source.0, self.file_len)
+    }
+
+    /// Splits a file name into its start and its suffix, if it has a valid one.
+    pub fn split(name: &str) -> (&str, Option<LinkName>) {
+        let parse = || {
+            let (start, suffix) = name.split_once('+')?;
+            let mut parts = suffix.splitn(3, '.');
+            let link = LinkName {
+                level: parts.next()?.parse().ok()?,
+                source: BlockId(u64::from_str_radix(parts.next()?, 16).ok()?),
+                file_len: parts.next()?.parse().ok()?,
+            };
+            Some((start, Some(link)))
+        };
+        parse().unwrap_or((name, None))
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Paths {
     root: PathBuf,
@@ -261,6 +293,12 @@ impl Paths {
         let upper = format!("{:x}", block.0 >> 24);
         let lower = format!("{:03x}", (block.0 >> 12) & 0xfff);
         self.blocks().join(upper).join(lower)
+    }
+
+    /// A replica's link to a base.
+    pub fn link(&self, block: BlockId, link: LinkName) -> PathBuf {
+        self.block_dir(block)
+            .join(block.file_name() + &link.suffix())
     }
 
     /// A replica's file.

@@ -109,7 +109,7 @@ impl Store {
             let header = file_index.header(block, length);
             header.filter(|_| !journals.plans.contains_key(&block))
         };
-        let found = scan(io, &names, indexed).await?;
+        let (found, links) = scan(io, &names, indexed).await?;
         // A checkpoint starts a new journal file, and removes the older ones last.
         let (segments, unindexed) = Segments::load(io, &names, journals.numbers.len() > 1).await?;
         // Modifications start here. The records must be durable before anything depends on them.
@@ -170,6 +170,11 @@ impl Store {
             unreadable,
             journals.next_lsn,
         );
+        let loaded = store.load_links(links).await;
+        loaded.map_err(Error::io(
+            "cannot read the files that replicas share",
+            &store.shared.names.blocks(),
+        ))?;
         *store.file_index.lock().await = file_index;
         store.index_all_files().await?;
         for number in replayed {

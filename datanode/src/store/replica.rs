@@ -8,6 +8,7 @@
 //! after the change is durable in the journal. Chunks from `floor` on may be lost in a crash.
 
 mod change;
+mod overlay;
 mod packed;
 mod read;
 mod reinstate;

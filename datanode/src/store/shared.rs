@@ -1,5 +1,6 @@
 //! State shared by all replicas of a store.
 
+use super::bases::{Bases, Link};
 use super::journal::{Journal, Record, STEP};
 use super::layout::Paths;
 use super::recheck::Recheck;
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::mutex::lock;
 use crate::reporter::Reporter;
-use boomfs_io::{Io, LockGuard, watch};
+use boomfs_io::{File, Io, LockGuard, Open, watch};
 use boomfs_wire::{BlockId, Generation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,6 +31,7 @@ pub(crate) struct Shared {
     pub reporter: Arc<Reporter>,
     pub disk_space: DiskSpace,
     pub segments: Segments,
+    pub(super) bases: Mutex<Bases>,
     /// The directory's format has segments.
     pub packs: AtomicBool,
     /// The number of packed replicas that are also in the store's index.
@@ -70,6 +72,7 @@ impl Shared {
             reporter,
             disk_space,
             segments,
+            bases: Mutex::default(),
             packs: AtomicBool::new(false),
             loaded_packed: AtomicU64::new(0),
             handles: AtomicU64::new(0),
@@ -110,6 +113,35 @@ impl Shared {
     /// How many replica files may stay open between operations.
     pub fn max_handles(&self) -> u64 {
         MAX_HANDLES.min(self.io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH)
+    }
+
+    /// Opens a base of a replica, using a cache that is emptied every second.
+    pub(super) async fn open_base(&self, block: BlockId, link: Link) -> io::Result<File> {
+        if let Some(file) = lock(&self.bases).open_files.get(&link.base()) {
+            return Ok(file.clone());
+        }
+        let how = Open {
+            write: true,
+            ..Open::read()
+        };
+        let file = self
+            .io
+            .open(&self.names.link(block, link.name), how)
+            .await?;
+        let open = &mut lock(&self.bases).open_files;
+        if (open.len() as u64) < self.max_handles() / 4 {
+            open.insert(link.base(), file.clone());
+        }
+        Ok(file)
+    }
+
+    /// Moves a link to the trash. The last link of a base takes its space along.
+    pub(super) async fn trash_link(&self, block: BlockId, link: Link) -> io::Result<()> {
+        let bytes = lock(&self.bases).remove(block, link);
+        let path = self.names.link(block, link.name);
+        self.disk_space
+            .throw_link(&path, block, link.name, bytes)
+            .await
     }
 
     /// A fencing token that is unique since startup.

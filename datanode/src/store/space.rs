@@ -8,7 +8,7 @@
 
 use super::checkpoint::ns;
 use super::journal::{Record, STEP};
-use super::layout::{CHUNK64, Paths};
+use super::layout::{CHUNK64, LinkName, Paths};
 use super::segments::Pressure;
 use crate::errno::{ENOSPC, Res, fail};
 use crate::error::Error;
@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Trash retention, on the monotonic clock. It starts over when the DataNode restarts.
-const KEPT: Duration = Duration::from_secs(600);
+pub(super) const KEPT: Duration = Duration::from_secs(600);
 /// The trash is purged early to keep this fraction of the capacity free, up to [`MAX_READY`].
 const READY_PART: u64 = 32;
 const MAX_READY: u64 = 1 << 30;
@@ -45,6 +45,8 @@ struct TrashEntry {
     generation: Generation,
     /// The space that purging it frees.
     bytes: u64,
+    /// It is not the replica, but one of its links.
+    link: Option<LinkName>,
 }
 
 impl TrashEntry {
@@ -54,17 +56,21 @@ impl TrashEntry {
             block,
             generation,
             bytes,
+            link,
         } = self;
-        format!("{ms}.{:016x}.{}.{bytes}", block.0, generation.0)
+        let suffix = link.map(|link| link.suffix()).unwrap_or_default();
+        format!("{ms}.{:016x}.{}.{bytes}{suffix}", block.0, generation.0)
     }
 
     fn parse(name: &str) -> Option<TrashEntry> {
+        let (name, link) = LinkName::split(name);
         let mut parts = name.split('.');
         let thrown = TrashEntry {
             ms: parts.next()?.parse().ok()?,
             block: BlockId(u64::from_str_radix(parts.next()?, 16).ok()?),
             generation: Generation(parts.next()?.parse().ok()?),
             bytes: parts.next()?.parse().ok()?,
+            link,
         };
         parts.next().is_none().then_some(thrown)
     }
@@ -79,6 +85,10 @@ pub(super) struct Withdrawn {
 impl Withdrawn {
     pub fn block(&self) -> BlockId {
         self.entry.block
+    }
+
+    pub fn link(&self) -> Option<LinkName> {
+        self.entry.link
     }
 }
 
@@ -359,10 +369,35 @@ impl DiskSpace {
     /// # Errors
     /// An I/O error other than a resource shortage.
     pub async fn throw(&self, from: &Path, record: &Record, bytes: u64) -> io::Result<()> {
+        self.throw_as(from, record.block, record.generation, None, bytes)
+            .await
+    }
+
+    /// Like [`DiskSpace::throw`], for a replica's link to a base.
+    pub async fn throw_link(
+        &self,
+        from: &Path,
+        block: BlockId,
+        link: LinkName,
+        bytes: u64,
+    ) -> io::Result<()> {
+        self.throw_as(from, block, Generation(0), Some(link), bytes)
+            .await
+    }
+
+    async fn throw_as(
+        &self,
+        from: &Path,
+        block: BlockId,
+        generation: Generation,
+        link: Option<LinkName>,
+        bytes: u64,
+    ) -> io::Result<()> {
         let thrown = TrashEntry {
             ms: self.io.now_ns() / 1_000_000,
-            block: record.block,
-            generation: record.generation,
+            block,
+            generation,
+            link,
             bytes: bytes.max(CHUNK64),
         };
         let to = self.trash.join(thrown.name());
@@ -394,15 +429,21 @@ impl DiskSpace {
     }
 
     /// Takes the matching entries off the trash's books, the newest generation first. Their files stay where they are.
+    /// A link counts as having the highest generation.
     pub(super) async fn withdraw(
         &self,
         matches: impl Fn(BlockId, Generation) -> bool,
     ) -> Vec<Withdrawn> {
         let _turn = self.emptying.lock().await;
         let mut level = lock(&self.level);
-        let taken = level
-            .thrown
-            .extract_if(.., |(_, entry)| matches(entry.block, entry.generation));
+        let taken = level.thrown.extract_if(.., |(_, entry)| {
+            matches(
+                entry.block,
+                entry
+                    .link
+                    .map_or(entry.generation, |_| Generation(u64::MAX)),
+            )
+        });
         let mut taken: Vec<TrashEntry> = taken.map(|(_, entry)| entry).collect();
         taken.sort_by_key(|entry| std::cmp::Reverse((entry.generation, entry.bytes)));
         let bytes = taken.iter().map(|entry| entry.bytes).sum();

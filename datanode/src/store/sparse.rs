@@ -1,12 +1,13 @@
 //! Sparse replica files: a chunk of zeros has a checksum slot but no data on disk.
 
 use super::journal::Image;
-use super::layout::{CHUNK64, Layout, chunks_of, encode_slots};
+use super::layout::{CHUNK64, Layout, chunks_of, decode_slots, encode_slots};
 use boomfs_io::File;
 use boomfs_wire::CHUNK;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 pub(super) struct Piece {
     pub chunk: u32,
@@ -73,6 +74,60 @@ pub(super) async fn write_chunks(file: &File, layout: Layout, pieces: &[Piece]) 
         ));
     }
     file.write_gathered(writes).await
+}
+
+/// The checksum of a whole chunk of zeros.
+pub(super) fn zero_crc() -> u32 {
+    static CRC: LazyLock<u32> = LazyLock::new(|| crc32c::crc32c(&[0; CHUNK]));
+    *CRC
+}
+
+pub(super) async fn read_slots(
+    file: &File,
+    layout: Layout,
+    chunks: Range<u32>,
+) -> io::Result<Vec<u32>> {
+    let slots = file
+        .read_at(layout.slot_at(chunks.start), 4 * chunks.len())
+        .await?;
+    Ok(decode_slots(
+        &slots,
+        chunks.end.saturating_sub(chunks.start),
+    ))
+}
+
+/// The chunks of an overlay that have to come from a base: they read as zeros, but their checksums say otherwise.
+pub(super) fn inherited(first: u32, data: &[u8], crcs: &[u32]) -> Vec<u32> {
+    let all = (first..).zip(data.chunks_exact(CHUNK).zip(crcs));
+    all.filter(|(_, (data, crc))| **crc != zero_crc() && is_zero(data))
+        .map(|(chunk, _)| chunk)
+        .collect()
+}
+
+/// Reads chunks, given in ascending order, from a base into `data`, which starts with the chunk `first`.
+pub(super) async fn inherit(
+    base: &File,
+    layout: Layout,
+    chunks: &[u32],
+    first: u32,
+    data: &mut [u8],
+) -> io::Result<()> {
+    let (Some(low), Some(high)) = (chunks.first(), chunks.last()) else {
+        return Ok(());
+    };
+    let found = base
+        .read_at(layout.chunk_at(*low), (high + 1 - low) as usize * CHUNK)
+        .await?;
+    let span = |index: u32| index as usize * CHUNK..(index as usize + 1) * CHUNK;
+    for chunk in chunks {
+        if let (Some(from), Some(to)) = (
+            found.get(span(chunk - low)),
+            data.get_mut(span(chunk - first)),
+        ) {
+            to.copy_from_slice(from);
+        }
+    }
+    Ok(())
 }
 
 /// The chunks of a replica that take no space: a bitmap, which stays empty for a dense replica.

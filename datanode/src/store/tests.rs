@@ -5,6 +5,7 @@ mod crash;
 mod file_index;
 mod holes;
 mod new_blocks;
+mod overlays;
 mod packing;
 mod shortage;
 
@@ -126,9 +127,9 @@ async fn read_all(store: &Arc<Store>, block: u64) -> Res<Vec<u8>> {
 /// Checks the running totals against the replicas themselves.
 fn assert_accounts_agree(store: &Store) {
     let blocks = store.blocks_of(0, usize::MAX);
-    let before = store.size();
+    let (before, in_bases) = (store.size(), lock(&store.shared.bases).charged());
     let bytes = blocks.iter().map(|b| store.get(*b).unwrap().footprint());
-    let expected = (blocks.len() as u64, bytes.sum());
+    let expected = (blocks.len() as u64, bytes.sum::<u64>() + in_bases);
     assert_eq!((before, store.size()), (expected, expected));
 }
 

@@ -1,15 +1,16 @@
 //! Recovery of deleted replicas from the trash.
 
-use super::layout::{HEADER_LEN, Header, Layout, Parsed};
+use super::layout::{HEADER_LEN, Header, Layout, Parsed, chunks_of};
 use super::recover::tail::verify_tail;
 use super::replica::{Place, Replica, packet_matches};
 use super::segments::Entry;
 use super::space::Withdrawn;
-use super::sparse::Holes;
+use super::sparse::{Holes, inherit, inherited, read_slots};
 use super::{Store, Writer};
 use crate::errno::{EIO, Res, disk, fail};
+use crate::mutex::lock;
 use boomfs_io::Open;
-use boomfs_wire::{BlockId, Failure, ReplicaInfo};
+use boomfs_wire::{BlockId, Failure, MAX_READ, ReplicaInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -31,24 +32,38 @@ impl Store {
             let least = wanted.get(&block);
             least.is_some_and(|least| generation >= least.generation)
         };
-        for entry in disk_space.withdraw(is_wanted).await {
+        let mut entries = disk_space.withdraw(is_wanted).await;
+        let mut links: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for link in entries.extract_if(.., |entry| entry.link().is_some()) {
+            links.entry(link.block()).or_default().push(link);
+        }
+        for entry in entries {
             let block = entry.block();
             let least = wanted.get(&block).filter(|_| !recovered.contains(&block));
             let outcome = match least {
-                Some(least) => self.install(&entry, least).await,
+                Some(least) => {
+                    self.install(&entry, links.get(&block).map_or(&[], Vec::as_slice), least)
+                        .await
+                }
                 None => Ok(false),
             };
             match outcome {
                 Ok(true) => {
                     recovered.insert(block);
                     failed.remove(&block);
-                    continue;
+                    if !self.shared.io.exists(&entry.path).await {
+                        continue;
+                    }
                 }
                 Ok(false) => {}
                 Err(failure) => drop(failed.insert(block, failure)),
             }
             disk_space.put_back(entry);
         }
+        links
+            .into_values()
+            .flatten()
+            .for_each(|link| disk_space.put_back(link));
         let is_missing = |block| !recovered.contains(&block);
         let missing = wanted.values().filter(|least| is_missing(least.block));
         let missing: Vec<ReplicaInfo> = missing.copied().collect();
@@ -93,7 +108,17 @@ impl Store {
         let mut outcomes = Vec::new();
         for (block, verified) in found {
             let outcome = match verified {
-                Ok((entry, data, crcs)) => self.install_data(block, &entry, data, &crcs).await,
+                Ok((entry, data, crcs)) => {
+                    let info = ReplicaInfo {
+                        block,
+                        generation: entry.generation,
+                        length: entry.length.into(),
+                    };
+                    let fill = |copy: Writer| async move {
+                        copy.replica.write(copy.token, 0, data.into(), &crcs).await
+                    };
+                    self.install_copy(info, entry.block_size(), fill).await
+                }
                 Err(e) => Err(disk("cannot use the deleted replica", block, &e)),
             };
             outcomes.push((block, outcome));
@@ -101,23 +126,27 @@ impl Store {
         outcomes
     }
 
-    async fn install_data(
+    /// Installs a new replica that `fill` writes. Returns false if the block has a replica that is as good.
+    async fn install_copy<F: Future<Output = Res<()>>>(
         &self,
-        block: BlockId,
-        entry: &Entry,
-        data: Vec<u8>,
-        crcs: &[u32],
+        info: ReplicaInfo,
+        block_size: u64,
+        fill: impl FnOnce(Writer) -> F,
     ) -> Res<bool> {
-        let is_as_good = |there: Arc<Replica>| {
-            there.bad().is_none() && there.is_as_good(entry.generation, entry.length.into())
-        };
+        let ReplicaInfo {
+            block,
+            generation,
+            length,
+        } = info;
+        let is_as_good =
+            |there: Arc<Replica>| there.bad().is_none() && there.is_as_good(generation, length);
         if self.get(block).is_ok_and(is_as_good) {
             return Ok(false);
         }
-        let copy = self.open_copy(block, entry.generation, entry.block_size());
-        let Writer { replica, token } = copy.await?;
+        let copy = self.open_copy(block, generation, block_size).await?;
+        let replica = copy.replica.clone();
         let installed = async {
-            replica.write(token, 0, data.into(), crcs).await?;
+            fill(copy).await?;
             self.finish_copy(&replica).await
         };
         let installed = installed.await;
@@ -129,7 +158,12 @@ impl Store {
     }
 
     /// Verifies a file where it is, and moves it into place. Returns false if the block has a replica that is as good.
-    async fn install(&self, entry: &Withdrawn, least: &ReplicaInfo) -> Res<bool> {
+    async fn install(
+        &self,
+        entry: &Withdrawn,
+        links: &[Withdrawn],
+        least: &ReplicaInfo,
+    ) -> Res<bool> {
         let block = least.block;
         let loaded = self.load_deleted(entry).await;
         let copy = loaded.map_err(|e| disk("cannot use the deleted replica", block, &e))?;
@@ -144,6 +178,13 @@ impl Store {
             );
             return Err(fail(EIO, why));
         }
+        // A file that other replicas share must not return to service, where it could be written.
+        if (!links.is_empty() || lock(&self.shared.bases).is_source(block))
+            && let Some(info) = copy.info()
+        {
+            let fill = |writer| self.copy_deleted(entry, links, info.length, writer);
+            return self.install_copy(info, copy.layout.block_size, fill).await;
+        }
         copy.verify().await?;
         let replica = self.finish_copy(&copy).await?;
         if copy.reported_info().is_some() {
@@ -154,6 +195,54 @@ impl Store {
             self.shared.reporter.changed_now(info);
         }
         Ok(true)
+    }
+
+    /// Writes the data of a deleted file, with the chunks that it inherits through its links.
+    async fn copy_deleted(
+        &self,
+        entry: &Withdrawn,
+        links: &[Withdrawn],
+        length: u64,
+        to: Writer,
+    ) -> Res<()> {
+        let (io, layout) = (&self.shared.io, to.replica.layout);
+        let failed = |e| disk("cannot use the deleted replica", entry.block(), &e);
+        let file = io.open(&entry.path, Open::read()).await.map_err(failed)?;
+        let mut bases = BTreeMap::new();
+        for link in links {
+            bases.insert(
+                link.link(),
+                io.open(&link.path, Open::read()).await.map_err(failed)?,
+            );
+        }
+        for start in (0..length).step_by(MAX_READ as usize) {
+            let (first, end) = (chunks_of(start), length.min(start + MAX_READ));
+            let read = async {
+                let mut data = file
+                    .read_at(layout.chunk_at(first), (end - start) as usize)
+                    .await?;
+                let crcs = read_slots(&file, layout, first..chunks_of(end)).await?;
+                for base in bases.values().rev() {
+                    inherit(
+                        base,
+                        layout,
+                        &inherited(first, &data, &crcs),
+                        first,
+                        &mut data,
+                    )
+                    .await?;
+                }
+                match packet_matches(start, &data, &crcs) {
+                    true => Ok((data, crcs)),
+                    false => Err(io::Error::other("it does not match its checksums")),
+                }
+            };
+            let (data, crcs) = read.await.map_err(failed)?;
+            to.replica
+                .write(to.token, start, data.into(), &crcs)
+                .await?;
+        }
+        Ok(())
     }
 
     /// The header is written only when the chunks of its generation are in place, so it describes the file even if

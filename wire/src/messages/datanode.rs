@@ -174,6 +174,18 @@ pub enum ToDataNode {
         /// The length of the answer's body, at most [`MAX_READ`].
         reply_bytes: u64,
     },
+    /// Fills the pipeline's empty block durably from another, which no longer changes, by sharing its storage. Answered
+    /// like a packet. After a failure, [`ToDataNode::Copy`] may still work.
+    Clone {
+        /// The source block.
+        from: BlockId,
+        /// Its generation; a replica of a lower one is refused as stale.
+        generation: Generation,
+        /// The bytes to take from its start.
+        length: u64,
+        /// The access token for reading the source block.
+        grant: Option<BlockToken>,
+    },
 }
 
 impl ToDataNode {

@@ -92,4 +92,13 @@ pub fn messages(book: &mut Book) {
             parts: vec![(b"b".to_vec(), Ino(9), 10)],
         },
     );
+    book.add(
+        "clone",
+        &ToDataNode::Clone {
+            from: BlockId(12),
+            generation: Generation(2),
+            length: 100,
+            grant: None,
+        },
+    );
 }

@@ -27,6 +27,8 @@ pub(super) struct Attempt {
     pub errnos: BTreeSet<i32>,
     /// Since when there is no free space and none is being reclaimed.
     pub full_since_ns: Option<u64>,
+    /// The DataNodes have failed to clone a shared block, and must copy it.
+    pub must_copy: bool,
     admitted: Option<(Route, Permit)>,
     /// Since when descriptors or memory have been short anywhere.
     short_since_ns: Option<u64>,
@@ -46,6 +48,7 @@ impl Attempt {
             reasons: Vec::new(),
             errnos: BTreeSet::new(),
             full_since_ns: None,
+            must_copy: false,
             admitted: None,
             short_since_ns: None,
             avoidable_since_ns: None,

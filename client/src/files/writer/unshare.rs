@@ -14,9 +14,20 @@ use boomfs_wire::{LocatedBlock, MAX_READ, Op, errno};
 use bytes::Bytes;
 use std::ops::Range;
 
+/// A shorter block is copied, so that the copy can be packed.
+const MIN_CLONED: u64 = 128 << 10;
+
+/// How a copy gets its data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Clone,
+    LocalCopy,
+    ThroughClient,
+}
+
 impl Writer {
-    /// Returns false if DataNodes failed, so that the caller must try again. The DataNodes of the original copy it from
-    /// their own disks. If they are full or all fail, the data passes through the client to others.
+    /// Returns false if DataNodes failed, so that the caller must try again. The DataNodes of the original clone it, or
+    /// else copy it. If they are full or all fail, the data passes through the client to others.
     pub(super) async fn unshare(
         &self,
         block_start: u64,
@@ -44,7 +55,16 @@ impl Writer {
             }
             copy => copy?,
         };
-        if let Err(failed) = self.fill(&copy, original, local).await {
+        let method = match local {
+            true if original.length > MIN_CLONED && !attempt.must_copy => Method::Clone,
+            true => Method::LocalCopy,
+            false => Method::ThroughClient,
+        };
+        if let Err(mut failed) = self.fill(&copy, original, method, attempt).await {
+            if method == Method::Clone && attempt.must_copy {
+                // Their release, format or filesystem may only lack clones.
+                failed.retain(|(_, error)| error.is_timeout());
+            }
             attempt.note(&failed);
             self.pool.note_timeouts(&failed);
             let gone = failed.iter().filter(|(_, error)| !error.is_shortage());
@@ -71,14 +91,18 @@ impl Writer {
         &self,
         copy: &LocatedBlock,
         original: &LocatedBlock,
-        local: bool,
+        method: Method,
+        attempt: &mut Attempt,
     ) -> Result<(), Failed> {
         let (pool, opening) = (&self.pool, self.opening(copy, None));
         let (opened, failed) =
             Pipeline::open(pool, &opening, copy.offset, &copy.nodes, self.deadline()).await;
         let mut pipeline = opened.filter(|_| failed.is_empty()).ok_or(failed)?;
         let length = original.length;
-        if local {
+        if method == Method::Clone {
+            let cloned = pipeline.clone_block(original, self.deadline()).await;
+            cloned.inspect_err(|_| attempt.must_copy = true)?;
+        } else if method == Method::LocalCopy {
             pipeline.copy(original, length, self.deadline()).await?;
         } else {
             for start in (0..length).step_by(MAX_READ as usize) {

@@ -1,7 +1,7 @@
 //! Finds the replica files and their headers.
 
 use crate::error::Error;
-use crate::store::layout::{HEADER_LEN, Header, Layout, Parsed, Paths, REPLICA_VERSION};
+use crate::store::layout::{HEADER_LEN, Header, Layout, LinkName, Parsed, Paths, REPLICA_VERSION};
 use crate::store::sparse::Holes;
 use boomfs_io::{Io, Open};
 use boomfs_wire::BlockId;
@@ -22,17 +22,17 @@ pub(super) struct ReplicaFile {
     pub is_assumed: bool,
 }
 
-/// Finds all replica files. Opens those for which `known` has no header, given their length.
+/// Finds all replica files, and their links to bases. Opens those for which `known` has no header, given their length.
 pub(super) async fn scan(
     io: &Io,
     names: &Paths,
     known: impl Fn(BlockId, u64) -> Option<Header>,
-) -> Result<BTreeMap<BlockId, ReplicaFile>, Error> {
+) -> Result<(BTreeMap<BlockId, ReplicaFile>, Vec<(BlockId, LinkName)>), Error> {
     let blocks = names.blocks();
     if !io.exists(&blocks).await {
-        return Ok(BTreeMap::new());
+        return Ok(Default::default());
     }
-    let (mut files, mut found) = (Vec::new(), BTreeMap::new());
+    let (mut files, mut found, mut links) = (Vec::new(), BTreeMap::new(), Vec::new());
     let mut block_dirs = vec![(blocks, 2)];
     while let Some((directory, depth)) = block_dirs.pop() {
         let items = io.read_dir(&directory).await;
@@ -42,7 +42,15 @@ pub(super) async fn scan(
                 block_dirs.push((path, depth - 1));
                 continue;
             }
-            let block = u64::from_str_radix(&item.name, 16).ok().map(BlockId);
+            let (name, link) = LinkName::split(&item.name);
+            let block = u64::from_str_radix(name, 16).ok().map(BlockId);
+            if let Some(link) = block
+                .zip(link)
+                .filter(|(b, link)| names.link(*b, *link) == path)
+            {
+                links.push(link);
+                continue;
+            }
             let Some(block) = block.filter(|b| !item.is_dir && names.replica(*b) == path) else {
                 tracing::warn!("ignoring {}: not a replica file", path.display());
                 continue;
@@ -65,7 +73,7 @@ pub(super) async fn scan(
         inspect(io.clone(), block, path, len)
     });
     found.extend(looked.await?);
-    Ok(found)
+    Ok((found, links))
 }
 
 /// Reads the header of one file.

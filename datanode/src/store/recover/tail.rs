@@ -123,7 +123,12 @@ pub(in crate::store) async fn verify_tail(
                     .await?;
                 let slot = file.read_at(layout.slot_at(chunk), 4).await?;
                 let crc = decode_slots(&slot, 1).first().copied().unwrap_or(0);
-                checksummed(&data, crc, chunk_len(chunk, synced))
+                // An overlay's file lacks the chunks that it inherits.
+                let is_synced_hole =
+                    chunk_len(chunk, synced) == CHUNK && data.len() == CHUNK && is_zero(&data);
+                is_synced_hole
+                    .then_some(CHUNK)
+                    .or_else(|| checksummed(&data, crc, chunk_len(chunk, synced)))
             }
             (None, None) => None,
         };

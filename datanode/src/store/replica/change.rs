@@ -46,7 +46,7 @@ pub(crate) fn packet_matches(offset: u64, data: &[u8], crcs: &[u32]) -> bool {
 
 impl Replica {
     /// Fails for a writer whose pipeline was superseded.
-    fn may_write(&self, m: &Meta, token: u64) -> Res<()> {
+    pub(super) fn may_write(&self, m: &Meta, token: u64) -> Res<()> {
         if m.token != token && !m.deleted {
             count(&self.shared.metrics.fenced);
             if m.bad.is_none() {
@@ -101,6 +101,7 @@ impl Replica {
         if data.is_empty() {
             return Ok(());
         }
+        self.leave_base().await?;
         let (charged, more) = (self.footprint(), self.growth(offset, data));
         self.shared.take_space(more, self.block).await?;
         let put = self.put_at(before, offset, data, crcs).await;

@@ -86,13 +86,13 @@ impl Replica {
         !m.has_file && m.is_small() && self.is_settled(&m)
     }
 
-    /// Whether recovery would restore exactly the replica's present state.
+    /// Whether recovery would restore exactly the replica's present state, and no other replica is involved.
     fn is_settled(&self, m: &Meta) -> bool {
         let is_durable = match m.has_file {
             true => self.is_checkpointed(m),
             false => !self.shared.journal.is_in_newest(m.lsn) && m.cut_from.is_none(),
         };
-        is_durable && m.logged == m.length
+        is_durable && m.logged == m.length && !lock(&self.shared.bases).shares_files(self.block)
     }
 
     /// The record to pack, with the token that [`Replica::switch_to_segment`] needs. No pipeline may be open.

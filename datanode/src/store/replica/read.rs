@@ -77,6 +77,7 @@ impl Replica {
                 place.copy_from_slice(&pending.data);
             }
         }
+        self.read_inherited(first, &mut data, &crcs).await?;
         Ok((data, crcs))
     }
 
@@ -132,7 +133,7 @@ impl Replica {
     }
 
     /// The replica's length. Fails if it is unusable or older than `generation`.
-    fn length_of(&self, generation: Generation) -> Res<u64> {
+    pub(super) fn length_of(&self, generation: Generation) -> Res<u64> {
         let m = lock(&self.meta);
         self.usable(&m)?;
         if m.generation < generation {
@@ -244,6 +245,9 @@ impl Replica {
             return None;
         }
         drop(m);
+        if lock(&self.shared.bases).is_overlay(self.block) {
+            return None;
+        }
         let path = std::path::absolute(self.path()).ok()?;
         Some(path.parent()?.to_str()?.to_owned())
     }
@@ -327,6 +331,11 @@ impl Replica {
             && let Ok(file) = self.file().await
         {
             file.forget_cached(self.layout.chunk_at(first), bytes).await;
+        }
+        for (link, _) in self.bases() {
+            if let Ok(base) = self.shared.open_base(self.block, link).await {
+                base.forget_cached(self.layout.chunk_at(first), bytes).await;
+            }
         }
     }
 

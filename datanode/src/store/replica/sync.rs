@@ -53,7 +53,7 @@ impl Replica {
     }
 
     /// The caller holds `syncing`.
-    async fn sync_in_turn(&self) -> Res<()> {
+    pub(super) async fn sync_in_turn(&self) -> Res<()> {
         if self.is_copy() {
             // An incoming copy is synced once, when it is complete.
             return Ok(());
@@ -119,7 +119,11 @@ impl Replica {
     }
 
     /// Journals the new synced length, which holds once the record is durable.
-    async fn log_synced(&self, length: u64, images: Vec<crate::store::journal::Image>) -> Res<u64> {
+    pub(super) async fn log_synced(
+        &self,
+        length: u64,
+        images: Vec<crate::store::journal::Image>,
+    ) -> Res<u64> {
         let mut record = self.record(&lock(&self.meta));
         record.synced = length;
         record.images = images;

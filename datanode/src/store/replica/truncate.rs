@@ -32,6 +32,8 @@ impl Replica {
 
     /// Truncates the replica and sets its generation. `syncing` and the gate are held exclusively.
     pub(super) async fn cut(&self, generation: Generation, length: u64) -> Res<()> {
+        self.leave_base().await?;
+        lock(&self.shared.bases).review_bases_of(self.block, 0);
         let before = lock(&self.meta).length;
         let mut pieces = Vec::new();
         let last = chunks_of(length).saturating_sub(1);

@@ -1,0 +1,198 @@
+//! The files that replicas share (`docs/FORMATS.md`). No I/O.
+//!
+//! An *overlay* is a replica whose file has all checksums, but only the chunks that were written to it. It inherits the
+//! others from its *bases*, which are hard links to the files of earlier replicas.
+//!
+//! **Invariant:** the chunks that an overlay inherits never change. A replica whose file is a base therefore becomes an
+//! overlay itself before it is written.
+
+use super::layout::{Layout, LinkName, chunks_of};
+use super::sparse::Holes;
+use boomfs_io::File;
+use boomfs_wire::BlockId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The block whose file a base is or was, and the inode of that file.
+pub(super) type BaseId = (BlockId, u64);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Link {
+    pub name: LinkName,
+    pub inode: u64,
+}
+
+impl Link {
+    pub fn base(&self) -> BaseId {
+        (self.name.source, self.inode)
+    }
+}
+
+/// Which chunks a base may have. A filesystem need not report all holes.
+pub(super) struct Extents {
+    pub layout: Layout,
+    pub length: u64,
+    pub holes: Holes,
+}
+
+impl Extents {
+    pub fn has(&self, chunk: u32) -> bool {
+        chunk < chunks_of(self.length) && !self.holes.contains(chunk)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.holes.footprint(self.length)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Base {
+    pub extents: Arc<Extents>,
+    pub users: BTreeSet<(BlockId, Link)>,
+    /// It is still the file of its replica, which is then charged for its space.
+    pub is_owned: bool,
+    /// Until then, in monotonic ns, a replica in the trash may need all of it.
+    pub kept_until_ns: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Bases {
+    /// The links of each overlay.
+    links: BTreeMap<BlockId, BTreeSet<Link>>,
+    bases: BTreeMap<BaseId, Base>,
+    /// When to look for chunks that no overlay needs, in monotonic ns.
+    reviews: BTreeMap<BaseId, u64>,
+    pub open_files: BTreeMap<BaseId, File>,
+}
+
+impl Bases {
+    pub fn get(&self, id: BaseId) -> Option<&Base> {
+        self.bases.get(&id)
+    }
+
+    /// The bases of a replica, the highest level first.
+    pub fn of(&self, block: BlockId) -> Vec<(Link, Arc<Extents>)> {
+        let links = self.links.get(&block).into_iter().flatten().rev();
+        links
+            .filter_map(|link| Some((*link, self.get(link.base())?.extents.clone())))
+            .collect()
+    }
+
+    pub fn is_overlay(&self, block: BlockId) -> bool {
+        self.links.contains_key(&block)
+    }
+
+    /// Whether a present or former file of the block is a base.
+    pub fn is_source(&self, block: BlockId) -> bool {
+        self.bases
+            .range((block, 0)..=(block, u64::MAX))
+            .next()
+            .is_some()
+    }
+
+    /// The base that is a replica's present file.
+    pub fn owned_by(&self, block: BlockId) -> Option<BaseId> {
+        let mut all = self.bases.range((block, 0)..=(block, u64::MAX));
+        all.find(|(_, base)| base.is_owned).map(|(id, _)| *id)
+    }
+
+    pub fn shares_files(&self, block: BlockId) -> bool {
+        self.is_overlay(block) || self.owned_by(block).is_some()
+    }
+
+    /// Adds a link. A base that is new counts as owned.
+    pub fn add(&mut self, block: BlockId, link: Link, extents: Arc<Extents>) {
+        let base = self.bases.entry(link.base()).or_insert(Base {
+            extents,
+            users: BTreeSet::new(),
+            is_owned: true,
+            kept_until_ns: None,
+        });
+        base.users.insert((block, link));
+        self.links.entry(block).or_default().insert(link);
+    }
+
+    /// Removes a link. Returns the bytes that are no longer charged.
+    pub fn remove(&mut self, block: BlockId, link: Link) -> u64 {
+        if self
+            .links
+            .get_mut(&block)
+            .is_some_and(|links| links.remove(&link) && links.is_empty())
+        {
+            self.links.remove(&block);
+        }
+        let id = link.base();
+        if !self
+            .bases
+            .get_mut(&id)
+            .is_some_and(|base| base.users.remove(&(block, link)) && base.users.is_empty())
+        {
+            return 0;
+        }
+        self.open_files.remove(&id);
+        self.reviews.remove(&id);
+        self.bases
+            .remove(&id)
+            .filter(|base| !base.is_owned)
+            .map_or(0, |base| base.extents.bytes())
+    }
+
+    /// Notes that a base is no longer the file of its replica. Returns the bytes that it is charged from now on.
+    pub fn disown(&mut self, id: BaseId) -> u64 {
+        self.bases
+            .get_mut(&id)
+            .filter(|base| base.is_owned)
+            .map_or(0, |base| {
+                base.is_owned = false;
+                base.extents.bytes()
+            })
+    }
+
+    /// Notes that the unused chunks of a base were freed. Returns its charge before and after.
+    pub fn shrink(&mut self, id: BaseId, extents: Extents) -> (u64, u64) {
+        self.bases.get_mut(&id).map_or((0, 0), |base| {
+            let before = std::mem::replace(&mut base.extents, Arc::new(extents));
+            base.kept_until_ns = None;
+            (before.bytes(), base.extents.bytes())
+        })
+    }
+
+    /// An earlier time stays, so that frequent deletions cannot keep the space for good.
+    pub fn keep_until(&mut self, id: BaseId, until_ns: u64) {
+        if let Some(base) = self.bases.get_mut(&id).filter(|base| !base.is_owned) {
+            base.kept_until_ns.get_or_insert(until_ns);
+        }
+    }
+
+    pub fn review_by(&mut self, id: BaseId, due_ns: u64) {
+        let due = self.reviews.entry(id).or_insert(due_ns);
+        *due = due_ns.min(*due);
+    }
+
+    /// Schedules a review of the bases of a replica that has changed.
+    pub fn review_bases_of(&mut self, block: BlockId, due_ns: u64) {
+        for (link, _) in self.of(block) {
+            self.review_by(link.base(), due_ns);
+        }
+    }
+
+    pub fn due(&self, now_ns: u64) -> Vec<BaseId> {
+        let due = self.reviews.iter().filter(|(_, due_ns)| **due_ns <= now_ns);
+        due.map(|(id, _)| *id).collect()
+    }
+
+    pub fn start_review(&mut self, id: BaseId) -> Option<Base> {
+        self.reviews.remove(&id);
+        self.get(id).cloned()
+    }
+
+    /// The bytes of the bases that no replica is charged for.
+    #[cfg(test)]
+    pub fn charged(&self) -> u64 {
+        self.bases
+            .values()
+            .filter(|base| !base.is_owned)
+            .map(|base| base.extents.bytes())
+            .sum()
+    }
+}
