@@ -1,7 +1,6 @@
 //! Operations on a connected cluster that several commands share.
 
 pub mod attach;
-pub mod clone;
 pub mod detached;
 pub mod jobs;
 pub mod members;

@@ -1,13 +1,13 @@
 //! `boomfs snapshot`: takes, deletes, restores and schedules snapshots.
 
 mod report;
+mod restore;
 
-use crate::admin::clone::Cloner;
 use crate::admin::snapshots::LISTING;
 use crate::options::{ClusterOptions, RemotePath, parse};
 use crate::{connection, errors, host, output};
-use anyhow::{Context, bail};
-use boomfs_client::{Attr, Caller, Client, Ino, Op, errno};
+use anyhow::Context;
+use boomfs_client::{Caller, Client, Ino, Op};
 use clap::Subcommand;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -43,7 +43,7 @@ enum Command {
     /// List what was created, deleted, modified and renamed since a snapshot
     Diff(In<report::DiffArgs>),
     /// Return a file or tree to a snapshot, and delete the entries that are newer
-    Restore(In<RestoreArgs>),
+    Restore(In<restore::Args>),
     /// Take snapshots at intervals, and delete the oldest
     Schedule(In<ScheduleArgs>),
 }
@@ -63,14 +63,6 @@ struct DeleteArgs {
     /// Names of its snapshots
     #[arg(value_name = "NAME", required = true)]
     names: Vec<OsString>,
-}
-
-#[derive(clap::Args, Debug)]
-struct RestoreArgs {
-    /// File or directory to restore: the directory of the snapshot, or a path below it
-    path: RemotePath,
-    /// Name of the snapshot
-    name: OsString,
 }
 
 #[derive(clap::Args, Debug)]
@@ -111,9 +103,7 @@ pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
         Command::List(In { args, .. }) => report::list(&client, args).await,
         Command::Delete(In { args, .. }) => delete(&client, caller, &args.dir, &args.names).await,
         Command::Diff(In { args, .. }) => report::diff(&client, args).await,
-        Command::Restore(In { args, .. }) => {
-            restore(&client, caller, &args.path, args.name.as_bytes()).await
-        }
+        Command::Restore(In { args, .. }) => restore::run(&client, caller, args).await,
         Command::Schedule(In { args, .. }) => schedule(&client, caller, args).await,
     };
     connection::close(&client, outcome).await
@@ -159,52 +149,6 @@ async fn delete(
         tally.take(deleted.with_context(|| dir.to_string()));
     }
     tally.end()
-}
-
-/// A path in the snapshot of the nearest directory, itself included, that has one of this name.
-async fn in_snapshot(
-    client: &Client,
-    caller: &Caller,
-    path: &RemotePath,
-    name: &[u8],
-) -> anyhow::Result<Attr> {
-    let (mut dir, mut below) = (path.clone(), Vec::<Vec<u8>>::new());
-    loop {
-        let top = dir.join(LISTING).join(name);
-        match client.lookup(caller, &top.at(), false).await {
-            Ok(attr) if attr.ino.is_in_snapshot() || client.is_restricted() => {
-                let past = below.iter().rev().fold(top, |past, name| past.join(name));
-                let found = client.lookup(caller, &past.at(), false).await;
-                return found.with_context(|| past.to_string());
-            }
-            Err(error) if !matches!(error.errno(), errno::ENOENT | errno::ENOTDIR) => {
-                return Err(error).with_context(|| top.to_string());
-            }
-            _ => {}
-        }
-        let Some(last) = dir.name() else {
-            bail!(
-                "neither {path} nor a directory above it has a snapshot named {}; see `boomfs snapshot list`",
-                output::plain(&String::from_utf8_lossy(name))
-            );
-        };
-        below.push(last.clone());
-        dir = dir.parent();
-    }
-}
-
-async fn restore(
-    client: &Client,
-    caller: &Caller,
-    path: &RemotePath,
-    name: &[u8],
-) -> anyhow::Result<()> {
-    let source = in_snapshot(client, caller, path, name).await?;
-    let hold = client.command(caller, Op::HoldSnapshot { ino: source.ino });
-    hold.await.with_context(|| path.to_string())?;
-    let (client, caller) = (client.clone(), caller.clone());
-    let changed = Cloner { client, caller }.mirror(source, path).await?;
-    output::line(&format!("{path}: restored; entries changed: {changed}"))
 }
 
 async fn schedule(client: &Client, caller: &Caller, args: &ScheduleArgs) -> anyhow::Result<()> {

@@ -1,10 +1,10 @@
 //! `boomfs fs clone`.
 
 use super::tree::{Tree, below};
-use crate::admin::clone::Cloner;
 use crate::options::RemotePath;
 use anyhow::{bail, ensure};
 use boomfs_client::{Client, Ino, Kind};
+use boomfs_trees::Remote;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -28,7 +28,8 @@ pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<
         bail!("{target}: exists; give a new name");
     }
     let (client, caller) = (tree.client.clone(), tree.caller.clone());
-    let mut above = tree.lookup(&target.parent(), true).await?.ino;
+    let dir = tree.lookup(&target.parent(), true).await?.ino;
+    let mut above = dir;
     ensure!(
         partition_of(&client, top.ino).await? == partition_of(&client, above).await?,
         "cannot clone {source} to {target}, which is in another partition; copy it instead"
@@ -43,8 +44,5 @@ pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<
             .await?
             .ino;
     }
-    Cloner { client, caller }
-        .mirror(top, target)
-        .await
-        .map(drop)
+    Ok(boomfs_trees::clone(&Remote { client, caller }, top, dir, &target.at().path).await?)
 }
