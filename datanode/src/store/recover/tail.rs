@@ -139,7 +139,7 @@ pub(in crate::store) async fn verify_tail(
         }
         chunk += 1;
     }
-    if length >= synced {
+    if length.min(there) >= synced {
         return Ok(good(length));
     }
     let why = if there < synced {
