@@ -81,7 +81,7 @@ impl Segment {
         self.live_bytes + self.trash_bytes == 0
     }
 
-    fn purge_while(&mut self, is_expired: impl Fn(u64) -> bool) {
+    pub fn purge_while(&mut self, is_expired: impl Fn(u64) -> bool) {
         while let Some(Trashed { entry, .. }) = self.trash.pop_front_if(|t| is_expired(t.since_ns))
         {
             self.trash_bytes -= entry.size();
@@ -211,7 +211,8 @@ impl Catalog {
         self.update(entry.segment, |segment| {
             segment.marks.insert(entry.offset, state);
             if leaves {
-                segment.live_bytes -= entry.size();
+                // A relocated segment counts as empty, but has its unreadable replicas until it is removed.
+                segment.live_bytes = segment.live_bytes.saturating_sub(entry.size());
                 segment.retry_ns = 0;
             }
             if state == State::Trashed {
@@ -331,5 +332,28 @@ impl Catalog {
                 segment.trash.make_contiguous().sort_by_key(|t| t.since_ns);
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_replica_can_be_replaced_while_its_segment_is_removed() {
+        let mut catalog = Catalog::default();
+        catalog.add_segment(1, 0);
+        let entry = Entry {
+            generation: boomfs_wire::Generation(1),
+            segment: 1,
+            offset: FILE_HEADER,
+            length: 10,
+            block_chunks: 1,
+            state: State::Live,
+        };
+        catalog.activate(BlockId(1), entry);
+        catalog.relocate(1, &BTreeMap::new());
+        catalog.set_state(BlockId(1), State::Dead, 0);
+        assert_eq!(catalog.live_bytes(), 0);
     }
 }

@@ -74,9 +74,12 @@ impl Segments {
 
 impl Appender<'_> {
     async fn compact(&mut self, number: u32) -> io::Result<()> {
-        let records = self.read_records(number).await?;
+        let mut records = self.read_records(number).await?;
         let mut copies = self.put_outside(Some(number), &records).await;
         if copies.as_ref().is_err_and(is_full) {
+            // On a full disk, the trash is not worth copying.
+            self.update(number, |segment| segment.purge_while(|_| true));
+            records = self.read_records(number).await?;
             self.punch_garbage(number, &records).await?;
             copies = self.put_outside(Some(number), &records).await;
         }

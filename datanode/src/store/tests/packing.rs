@@ -314,6 +314,62 @@ fn a_full_disk_gets_space_back_from_a_segment_that_it_cannot_copy() {
     });
 }
 
+#[test]
+fn a_segment_whose_trash_cannot_be_copied_does_not_keep_a_disk_full() {
+    let world = World::new(12);
+    world.run(async {
+        let io = world.node("dn");
+        let store = open_packing(&io).await;
+        fill(&store, 1..=2000).await;
+        let every_other = |first: u64| {
+            Vec::from_iter(
+                (first..=2000)
+                    .step_by(2)
+                    .map(|block| (BlockId(block), Generation(1))),
+            )
+        };
+        // Garbage and trash alternate, so no page can be punched out.
+        store.delete(&every_other(1)).await.unwrap();
+        store.shared.segments.expire(u64::MAX);
+        store.delete(&every_other(2)).await.unwrap();
+        let space = async || io.space(DATA.as_ref()).await.unwrap();
+        world.set_capacity("dn", space().await.capacity - space().await.free);
+        for _ in 0..3 {
+            store.shared.disk_space.refresh().await;
+            store.tidy_segments().await;
+            io.sleep(Duration::from_secs(1)).await;
+        }
+        assert!(space().await.free > 2_000_000, "{:?}", space().await);
+    });
+}
+
+#[test]
+fn a_truncated_segment_is_noticed_at_startup() {
+    let world = World::new(13);
+    world.run(async {
+        let io = world.node("dn");
+        let contents = fill(&open_packing(&io).await, 1..=10).await;
+        let file = io
+            .open(FIRST_SEGMENT.as_ref(), boomfs_io::Open::write_create())
+            .await
+            .unwrap();
+        file.set_len(4500).await.unwrap();
+        let store = restart(&world, Unsynced::Kept).await;
+        let generations = store.report().into_iter().map(|r| r.generation.0);
+        assert_eq!(Vec::from_iter(generations), [1, 1, 1, 1, 0, 0, 0, 0, 0, 0]);
+        store.checkpoint().await.unwrap();
+        for (block, data) in contents.range(5..) {
+            let copy = store
+                .open_copy(BlockId(*block), Generation(1), SIZE)
+                .await
+                .unwrap();
+            write(&copy, 0, data).await.unwrap();
+            store.finish_copy(&copy.replica).await.unwrap();
+        }
+        assert_holds(&restart(&world, Unsynced::Lost).await, &contents).await;
+    });
+}
+
 /// A conversion, a checkpoint that packs and deletes, and a compaction.
 async fn reorganize(store: &Arc<Store>) {
     store.tidy_segments().await;
