@@ -1,4 +1,4 @@
-"""Measures snapshots of many files with contents, beside those of a thousand files.
+"""Measures snapshots of many files with contents, beside those of 10,000 files.
 
 Needs FUSE, and:
 
@@ -107,6 +107,29 @@ class Tree(Cluster):
         self.delete("before")
         return elapsed
 
+    def restore_time(self) -> float:
+        """Undoes ten changes, one of which has renamed a directory."""
+        self.snapshot("create", "/", "before")
+        top = self.directory / "mnt"
+        for number in range(3):
+            (top / f"d1/file-{number:05}.dat").write_bytes(b"changed")
+            (top / f"d2/file-{number:05}.dat").unlink()
+            (top / f"d3/new-{time.time_ns()}").touch()
+        (top / "d4").rename(top / "moved")
+        self.settle()
+        start = time.perf_counter()
+        said = self.snapshot("restore", "/", "before")
+        elapsed = 1000 * (time.perf_counter() - start)
+        if not said.endswith("changed: 10\n"):
+            raise RuntimeError(said)
+        self.delete("before")
+        return elapsed
+
+    def stored_kib(self) -> int:
+        """The size of all replica files. Hard links count once."""
+        usage = self.run("du", "-sck", *self.directory.glob("*/blocks"))
+        return int(usage.split()[-2])
+
     def call_rate(self, call: Callable[[Path], object], first: int) -> float:
         """Changes the files of the directory after a turn's, through the mount."""
         directory = self.directory / f"mnt/d{first + TURN}"
@@ -116,9 +139,9 @@ class Tree(Cluster):
             call(path)
         return len(paths) / (time.perf_counter() - start)
 
-    def write_times(self, size: int) -> tuple[float, float]:
-        """The first and second synced write of 4 KiB to a file in a snapshot."""
-        path = self.directory / "mnt/file"
+    def write_times(self, size: int) -> tuple[float, float, float]:
+        """Two synced writes of 4 KiB after a snapshot, and their KiB per replica."""
+        empty, path = self.stored_kib(), self.directory / "mnt/file"
         path.write_bytes(os.urandom(size))
         self.snapshot("create", "/", "written")
 
@@ -127,10 +150,15 @@ class Tree(Cluster):
                 file.write(os.urandom(4096))
                 os.fsync(file.fileno())
 
+        before = self.stored_kib()
         times = milliseconds(write), milliseconds(write)
-        path.unlink()
+        added = (self.stored_kib() - before) / 3
+        os.truncate(path, 0)
         self.delete("written")
-        return times
+        # A deletion must not fall into the next round.
+        while self.stored_kib() > empty + 1024:
+            time.sleep(0.5)
+        return *times, added
 
 
 def show(label: str, *values: str) -> None:
@@ -139,9 +167,11 @@ def show(label: str, *values: str) -> None:
 
 def show_times(trees: list[Tree], sizes: list[int], rounds: int) -> None:
     show("milliseconds", *(f"{files} files" for files in sizes))
-    times = [[tree.create_time() for tree in trees] for _ in range(rounds)]
-    medians = map(statistics.median, zip(*times, strict=True))
-    show("snapshot create", *(f"{elapsed:.0f}" for elapsed in medians))
+    timed = {"create": Tree.create_time, "restore, 10 changes": Tree.restore_time}
+    for label, measure in timed.items():
+        times = [[measure(tree) for tree in trees] for _ in range(rounds)]
+        medians = map(statistics.median, zip(*times, strict=True))
+        show(f"snapshot {label}", *(f"{elapsed:.0f}" for elapsed in medians))
     for changes in (10, 1000, 10_000, 100_000):
         row = (
             f"{tree.diff_time(changes, 3):.0f}" if changes <= files else ""
@@ -151,7 +181,7 @@ def show_times(trees: list[Tree], sizes: list[int], rounds: int) -> None:
 
 
 def show_writes(tree: Tree, rounds: int) -> None:
-    show("synced write of 4 KiB, milliseconds", "first", "second")
+    show("synced write of 4 KiB, milliseconds", "first", "second", "KiB added")
     for size in (MIB // 16, 4 * MIB, 64 * MIB):
         writes = [tree.write_times(size) for _ in range(rounds)]
         medians = map(statistics.median, zip(*writes, strict=True))
@@ -195,7 +225,7 @@ def main() -> None:
     if args.files < (needed := (SNAPSHOTS + args.rounds * (TURN + 1)) * PER_DIRECTORY):
         parser.error(f"{args.rounds} rounds need at least {needed} files")
     with ExitStack() as cleanup:
-        binary, sizes = args.binary.resolve(), [PER_DIRECTORY, args.files]
+        binary, sizes = args.binary.resolve(), [10 * PER_DIRECTORY, args.files]
         data = [populate(cleanup, binary, files) for files in sizes]
         with ExitStack() as running:
             trees = [Tree(running, binary, original) for original in data]
