@@ -26,6 +26,9 @@ mod errno;
 mod error;
 mod link;
 mod metrics;
+#[cfg(feature = "planted")]
+#[doc(hidden)]
+pub mod mutant;
 mod mutex;
 mod namenodes;
 mod network_meter;

@@ -153,6 +153,9 @@ mod reclaim;
 #[path = "suite/restore.rs"]
 mod restore;
 
+#[path = "suite/shared_blocks.rs"]
+mod shared_blocks;
+
 #[path = "suite/snapshots.rs"]
 mod snapshots;
 

@@ -37,6 +37,7 @@ mod rollback;
 mod seeds;
 mod shortage;
 mod smoke;
+mod snapshots;
 mod timestamps;
 mod trace;
 mod truncation;

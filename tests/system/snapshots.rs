@@ -324,7 +324,9 @@ fn a_restore_fits_its_quota_and_clones_stay_in_their_partition() -> Result<()> {
     let before = describe(&env, &dir)?;
     up.boomfs(&["snapshot", "create", "/part", "s"])?;
     env.sh(&dir, "mv old new; echo more >>new/f")?;
-    up.boomfs(&["snapshot", "restore", "/part/d", "s"])?;
+    let restore = env.boomfs(&["snapshot", "restore", "/part/d", "s", "--data", "data"])?;
+    assert_eq!(restore.stderr, "");
+    restore.ok()?;
     until("the restored tree", || Ok(describe(&env, &dir)? == before))?;
 
     assert!(refusal(&["snapshot", "create", "/", "s"])?.contains("cannot span partitions"));
@@ -341,5 +343,54 @@ fn a_restore_fits_its_quota_and_clones_stay_in_their_partition() -> Result<()> {
     assert!(
         refusal(&["query", "--partition", "/part", query])?.contains("no snapshot with the ID 1")
     );
+    up.stop()
+}
+
+#[test]
+fn a_restore_can_be_previewed_and_undone_and_snapshots_have_mapped_pages() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let dir = up.mount.join("d");
+    env.sh(
+        &up.mount,
+        "mkdir -p d/sub; ln -s d link; cd d; printf old >mapped; echo 1 >gone",
+    )?;
+    let script = format!(
+        "import mmap, os, signal\nm = mmap.mmap(os.open({:?}, os.O_RDWR), 3)\nm[:] = b'new'\n\
+         print('ready', flush=True)\nsignal.pause()",
+        dir.join("mapped")
+    );
+    let mut mapper = Process::start("mapper", Command::new("python3").args(["-c", &script]))?;
+    mapper.line(MINUTE, |line| line == "ready")?;
+    up.boomfs(&["snapshot", "create", "/d", "s"])?;
+    assert_eq!(env.sh(&dir, "cat .snapshot/s/mapped")?, "new");
+    drop(mapper);
+
+    let old = describe(&env, &dir)?;
+    env.sh(&dir, "mv sub moved; rm gone; echo 2 >made; echo 3 >>mapped")?;
+    let new = describe(&env, &dir)?;
+    assert_eq!(
+        up.boomfs(&[
+            "snapshot",
+            "restore",
+            "/d",
+            "s",
+            "--dry-run",
+            "--safety-snapshot=undo"
+        ])?,
+        "rename /d/moved -> /d/sub\nmodify /d/mapped\ncreate /d/gone\ndelete /d/made\n/d: dry run; entries to change: 4\n"
+    );
+    up.boomfs(&[
+        "snapshot",
+        "restore",
+        "/link",
+        "s",
+        "--safety-snapshot=undo",
+    ])?;
+    until("the restore", || Ok(describe(&env, &dir)? == old))?;
+    up.boomfs(&["snapshot", "restore", "/link", "undo"])?;
+    until("its undo", || Ok(describe(&env, &dir)? == new))?;
+    assert_eq!(env.sh(&up.mount, "readlink link")?, "d\n");
     up.stop()
 }

@@ -100,8 +100,10 @@ impl Hints {
                 _ => self.has_losses = true,
             }
         }
-let text = restored + include_str!("changes.olg") + "? r(Dir, Crtime, Name) :- differing(Dir, Name), inode(Dir, Crtime: Crtime);";
-let rows: Vec<(u64, i64, String)> = remote.rows(*dir, &text).await?;
+        let text = restored
+            + include_str!("changes.olg")
+            + "? r(Dir, Crtime, Name) :- differing(Dir, Name), inode(Dir, Crtime: Crtime);";
+        let rows: Vec<(u64, i64, String)> = remote.rows(*dir, &text).await?;
         let names = self.names.get_or_insert_default();
         for (dir, crtime_ns, name) in rows {
             let of_dir = names.entry((dir as u32, crtime_ns)).or_default();

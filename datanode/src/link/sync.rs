@@ -17,6 +17,11 @@ pub(super) async fn serve(
         if number <= answered {
             continue;
         }
+        #[cfg(feature = "planted")]
+        if crate::mutant::SKIPS_SNAPSHOT_SYNC.get() {
+            queue.synced(number);
+            continue;
+        }
         let store = context.store.clone();
         let Ok(failed) = detached(async move { Ok(store.sync_all().await) }).await else {
             continue;

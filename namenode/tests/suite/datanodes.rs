@@ -12,7 +12,10 @@ const FOREIGN: i64 = 1 << 53;
 
 /// Nodes that have reported nothing, a client, and a store that has settled.
 pub fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
-    let mut c = Driver::new(replication);
+    with_datanodes(Driver::new(replication), count)
+}
+
+pub fn with_datanodes(mut c: Driver, count: i64) -> (Driver, Client, Nodes) {
     let nodes = (1..=count)
         .map(|n| (format!("d{n}"), c.datanode(&format!("d{n}"), n)))
         .collect();

@@ -202,9 +202,9 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// A cluster that an earlier release has bootstrapped, and whose upgrade is not finished.
-    pub fn at_level_1() -> Cluster<E> {
+    pub fn at_level(level: i64) -> Cluster<E> {
         let mut c = Cluster::blank();
-        let settings = list([1, 65_536, 1].map(i));
+        let settings = list([1, 65_536, level].map(i));
         let configure = [0; 6].map(i).into_iter();
         let configure = configure.chain([none(), s("configure"), i(0), none(), settings]);
         c.decide(list([i(c.wall), list([list(configure)])]));

@@ -216,3 +216,39 @@ fn the_trash_and_unfinished_background_jobs_are_not_damage() {
     assert!(c.column("trashed", 0).contains(&removed));
     assert_eq!(c.rows("trashed").len(), 6);
 }
+
+#[test]
+fn damage_to_shared_blocks_is_found_under_every_path_that_has_them() {
+    let (mut c, mut a, nodes) = cluster(2, 2);
+    let (c, a) = (&mut c, &mut a);
+    let [dir, ..] = ["d", "d/sub", "e"].map(|name| c.attr(a, mkdir(1, name)).ino);
+    crate::snapshots::take(c, a, &nodes, dir, "early");
+    let [(ino, lost), (source, short)] =
+        ["d/sub/f", "g"].map(|name| crate::salvage::file(c, a, name, &nodes, &[100]));
+    for name in ["s", "t"] {
+        crate::snapshots::take(c, a, &nodes, dir, name);
+    }
+    c.batch(
+        a,
+        &[
+            resize(ino, 0),
+            rename(dir, "sub", 1, "moved"),
+            cmd("clone_inode", 1, "e/g", [i(source), b(false), b(false)]),
+        ],
+    );
+    c.received("d1", nodes[0].1, &[], &[lost[0], short[0]]);
+    c.received("d2", nodes[1].1, &[], &lost);
+    let (planned, state) = (rules::planned(rules::program().unwrap()).unwrap(), state(c));
+    for (path, expected) in [
+        ("/d", "missing_blocks /d/.snapshot/s/sub/f"),
+        ("/d/sub", "missing_blocks /d/.snapshot/s/sub/f"),
+        ("/d/.snapshot/t", "missing_blocks /d/.snapshot/t/sub/f"),
+        ("/d/.snapshot/early", ""),
+        ("/e", "under_replicated /e/g"),
+    ] {
+        assert_eq!(
+            Vec::from_iter(findings(&planned, &state, path)).concat(),
+            expected
+        );
+    }
+}

@@ -417,7 +417,7 @@ fn a_gateways_rename_takes_the_usage_along_if_it_fits() {
 
 #[test]
 fn at_level_1_no_rename_crosses_a_quota() {
-    let mut c = Driver::at_level_1();
+    let mut c = Driver::at_level(1);
     let mut a = c.client("a");
     let dir = c.attr(&mut a, mkdir(1, "d")).ino;
     c.ok(&mut a, quota(dir, 9, 0));

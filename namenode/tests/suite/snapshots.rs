@@ -10,7 +10,7 @@ use overlog::{Node, Row, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn create_snapshot(dir: i64, name: &str) -> Command {
+pub fn create_snapshot(dir: i64, name: &str) -> Command {
     let progress = list([none(), i(0), none()]);
     cmd(
         "create_snapshot",
@@ -20,11 +20,11 @@ fn create_snapshot(dir: i64, name: &str) -> Command {
     )
 }
 
-fn delete_snapshot(dir: i64, name: &str) -> Command {
+pub fn delete_snapshot(dir: i64, name: &str) -> Command {
     cmd("delete_snapshot", dir, "", [s(name)])
 }
 
-fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
+pub fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
     cmd(
         "clone_blocks",
         target,
@@ -33,7 +33,7 @@ fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
     )
 }
 
-fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
+pub fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
     let paused = c.column("pending_snapshot", 2)[0];
     for (conn, node) in nodes {
         c.feed("reports_sync", vec![Value::addr(conn), i(*node), i(paused)]);
@@ -41,7 +41,7 @@ fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
 }
 
 /// Takes a snapshot, and returns its top directory.
-fn take(c: &mut Driver, a: &mut Client, nodes: &Nodes, dir: i64, name: &str) -> i64 {
+pub fn take(c: &mut Driver, a: &mut Client, nodes: &Nodes, dir: i64, name: &str) -> i64 {
     assert_eq!(c.err(a, create_snapshot(dir, name)), "EAGAIN");
     report_sync(c, nodes);
     c.ok(a, create_snapshot(dir, name));
@@ -62,7 +62,7 @@ fn items(value: &Value) -> Vec<Vec<Value>> {
 }
 
 /// The ID, offset and length of each block that has data.
-fn blocks(c: &mut Driver, ino: i64) -> Vec<[i64; 3]> {
+pub fn blocks(c: &mut Driver, ino: i64) -> Vec<[i64; 3]> {
     let located = items(&read(c, "locate", ino, &[i(0), i(1 << 40)])[3]);
     let mut all = Vec::from_iter(
         located
@@ -89,14 +89,14 @@ fn describe(c: &mut Driver, ino: i64, path: &str, out: &mut BTreeMap<String, Str
     out.insert(path.to_owned(), text);
 }
 
-fn tree(c: &mut Driver, ino: i64) -> BTreeMap<String, String> {
+pub fn tree(c: &mut Driver, ino: i64) -> BTreeMap<String, String> {
     let mut out = BTreeMap::new();
     describe(c, ino, "", &mut out);
     out
 }
 
 /// Makes a block of a file longer, as a client does: a shared block is replaced by a copy first.
-fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
+pub fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
     let size = c.attr(a, cmd("acquire", ino, "", [])).size;
     let old = blocks(c, ino).into_iter().find(|block| block[1] == offset);
     let (block, generation, length) = match old {
@@ -112,6 +112,8 @@ fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
         }
     };
     let length = BLOCK.min(length + more);
+    let node = c.column("up", 0)[0];
+    c.received("d1", node, &[(block, generation, length)], &[]);
     c.ok(
         a,
         last_commit(
@@ -158,7 +160,7 @@ fn random_change(c: &mut Driver, random: &mut Random) -> Command {
     let [from, to] = [here, there].map(|dir| format!("{dir}/f{}", random.below(2)));
     let [ino, other] = [&from, &to].map(|path| c.lookup(1, path, false).map_or(0, |attr| attr.ino));
     let bytes = random.below(3 * BLOCK as usize) as i64;
-    match random.below(17) {
+    match random.below(19) {
         0..=2 => mkdir(1, here),
         3..=5 => create(1, &from),
         6 => unlink(1, &from),
@@ -176,6 +178,8 @@ fn random_change(c: &mut Driver, random: &mut Random) -> Command {
         13 => clone(ino, other, 0, 0),
         14 => chmod(ino, bytes % 0o777),
         15 => symlink(1, &format!("{from}.link"), &to),
+        16 => cmd("clone_inode", 1, &to, [i(ino), b(true), b(false)]),
+        17 => cmd("restore_inode", other, "", [i(ino)]),
         _ => exchange(1, &from, 1, &to),
     }
 }
@@ -441,7 +445,13 @@ fn a_clone_of_more_than_one_step_fails_if_its_source_changes() {
 /// A schedule is due as soon as the cluster is back from a power failure, and so before the salvage.
 #[test]
 fn files_that_share_an_incomplete_block_are_salvaged() {
-    let (mut c, mut a, nodes) = cluster(1, 1);
+    salvage_shared_block(Driver::new(1));
+    crate::levels::replay(2, &salvage_shared_block(Driver::at_level(2)));
+}
+
+/// Returns the log.
+fn salvage_shared_block(c: Driver) -> Vec<overlog::Value> {
+    let (mut c, mut a, nodes) = crate::datanodes::with_datanodes(c, 1);
     let (c, a) = (&mut c, &mut a);
     let (ino, ids) = file(c, a, "f", &nodes, &[100, 100]);
     rejoin_with(c, &nodes[0], &[(ids[1], 1, 70)]);
@@ -472,7 +482,7 @@ fn files_that_share_an_incomplete_block_are_salvaged() {
         (c.column("missing", 0), c.column("block", 4), lost(c).len()),
         (vec![], vec![70], 2)
     );
-    crate::levels::replay(2, &c.log);
+    c.log.clone()
 }
 
 #[test]

@@ -237,7 +237,7 @@ fn entries_outlive_directories_that_are_removed_without_the_trash() {
 
 #[test]
 fn at_level_1_an_entry_without_its_directory_is_listed_in_lost_and_found() {
-    let mut c = Driver::at_level_1();
+    let mut c = Driver::at_level(1);
     let a = &mut c.client("a");
     c.ok(a, enable(HOUR));
     let dir = c.attr(a, mkdir(1, "d")).ino;
