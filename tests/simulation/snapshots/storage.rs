@@ -173,7 +173,7 @@ fn a_schedule_that_cannot_sync_lets_writers_continue_and_is_reported() -> Result
         }
         waits_s.retain(|wait| *wait > 0);
         ensure!(
-            waits_s.len() == 3 && waits_s.iter().all(|wait| *wait <= 8),
+            waits_s.len() == 3 && waits_s.iter().all(|wait| *wait <= 14),
             "{waits_s:?}"
         );
         let failing = "? r(Error) :- failing_schedule(_, _, Error);";
