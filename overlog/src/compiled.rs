@@ -9,6 +9,7 @@
 mod agenda;
 mod effects;
 mod groups;
+mod lookups;
 mod rows;
 mod tables;
 mod values;
@@ -21,7 +22,7 @@ pub use rows::{Index, Rows};
 pub use tables::{Range, TableRows, Tables};
 pub use values::{
     B, Item, Key, Pack, Parts, Writer, adjacent, as_bool, as_int, boolean, head, is, is_int, items,
-    nth, parts, tail, take, take_bool, take_int, take_many, typed,
+    nth, numbered, parts, same, shl, shr, tail, take, take_bool, take_int, take_many, typed,
 };
 
 use crate::ir::RelId;

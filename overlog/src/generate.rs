@@ -1,5 +1,5 @@
-//! Compiles event rules to Rust, for use in a build script. It emits one function per rule and driving event, from the
-//! dataflow engine's plans. The generated code uses the `compiled` module.
+//! Compiles event rules to Rust, for use in a build script. It emits a function for each rule, from the dataflow engine's
+//! plans. The generated code uses the `compiled` module. Events become typed rows in an arena that lasts for one tick.
 
 mod conditions;
 mod expr;
@@ -7,13 +7,12 @@ mod function;
 mod head;
 mod on_demand;
 mod plans;
+mod stages;
 mod types;
 
 use crate::api::RunError;
-use crate::ir::{Action, FnId, Program, RelId, Relation};
-use crate::plan::{EventRule, Schedule, fingerprint};
-use conditions::Conditions;
-use function::Function;
+use crate::ir::{FnId, Program, RelId, Relation};
+use crate::plan::{Schedule, fingerprint};
 use plans::{Plans, add};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -32,14 +31,12 @@ pub fn rust(program: &Program) -> Result<String, RunError> {
         functions: BTreeSet::new(),
         asked: RefCell::default(),
         shared: RefCell::default(),
+        event_indexes_used: RefCell::default(),
     };
     plans.functions = plans.functions_of();
     let mut out = String::from(HEAD);
+    plans.stages(&mut out);
     plans.events(&mut out);
-    plans.order(&mut out);
-    for (at, plan) in schedule.plans.iter().enumerate() {
-        plans.rule(at, plan, &mut out);
-    }
     plans.on_demand(&mut out)?;
     let print = fingerprint(program);
     out.push_str(&TAIL.replace("FINGERPRINT", &format!("{print:#x}")));
@@ -51,9 +48,22 @@ use overlog::compiled::*;
 use overlog::ir::Type;
 
 type Run = Option<()>;
+
+// `?` would compile several times more slowly.
+macro_rules! need { ($value:expr) => { match $value { Some(value) => value, None => return None } } }
+macro_rules! element { ($list:ident, $at:literal) => { match $list.first[$at] { &[] => return None, value => value } } }
 ";
 
 const TAIL: &str = "
+/// Ends a call of a rule, whose head may be an event of this tick.
+fn finish(outcome: Run, rule: u32, event: Option<u32>, e: &mut Events<'_>, t: &Tables<'_>, out: &mut Effects<'_>) -> Run {
+    outcome.or_else(|| t.give_up(rule))?;
+    let rows = t.take_fired();
+    out.fired(rule, rows);
+    if let (Some(event), 1..) = (event, rows) { e.wake(event as usize); }
+    Some(())
+}
+
 pub static RULES: Compiled = Compiled;
 
 /// The event rules of a program.
@@ -63,6 +73,13 @@ impl Rules for Compiled {
     fn fingerprint(&self) -> u64 { FINGERPRINT }
 
     fn tick<'t>(&self, t: &'t Tables<'_>, inputs: &'t Inputs, out: &mut Effects<'_>) -> Run {
+        self.tick_without(&[], t, inputs, out)
+    }
+}
+
+impl Compiled {
+    /// Runs a tick without the rules whose numbers are marked, so that a test can take their place.
+    pub fn tick_without<'t>(&self, skipped: &[bool], t: &'t Tables<'_>, inputs: &'t Inputs, out: &mut Effects<'_>) -> Run {
         // The arena owns all event storage.
         let mut events = std::mem::ManuallyDrop::new(Events::default());
         for (rel, rows) in inputs {
@@ -70,7 +87,10 @@ impl Rules for Compiled {
             events.wake(rel.0 as usize);
         }
         while let Some(stage) = events.agenda.pop() {
-            STAGES[stage](&mut events, t, out)?;
+            let (function, rule, event) = STAGES[stage];
+            if skipped.get(rule as usize) != Some(&true) {
+                finish(function(&mut events, t, out), rule, event, &mut events, t, out)?;
+            }
         }
         for rel in out.wanted() {
             if events.agenda.is_filled(rel.0 as usize) {
@@ -81,9 +101,6 @@ impl Rules for Compiled {
     }
 }
 ";
-
-/// The arguments of all functions that run rules.
-const ARGS: &str = "e: &mut Events<'t>, t: &'t Tables<'_>, out: &mut Effects<'_>";
 
 impl<'p> Plans<'p> {
     fn relations(&self) -> impl Iterator<Item = (RelId, &'p Relation)> {
@@ -179,6 +196,9 @@ fn observe_{name}<'t>(rows: &Rows<'t, {shape}>, rel: overlog::ir::RelId, out: &m
             self.conversions(id, out);
             add(&mut fields, format_args!("    r{at}: Rows<'t, {row}>,\n"));
             for (x, key) in self.event_indexes(id).iter().enumerate() {
+                if !self.event_indexes_used.borrow().contains(&(id, x)) {
+                    continue;
+                }
                 let values: String = key.iter().map(|c| format!("r.c{c}, ")).collect();
                 let key: String = key
                     .iter()
@@ -230,187 +250,6 @@ impl<'t> Events<'t> {{
 }}
 "
             ),
-        );
-    }
-
-    /// The condition that all of a rule's events and tables have rows.
-    fn ready(plan: &EventRule) -> String {
-        let events = plan.events.iter();
-        let mut all = Vec::from_iter(events.map(|rel| format!("!e.r{}.is_empty()", rel.0)));
-        if !plan.tables.is_empty() {
-            let tables = Vec::from_iter(plan.tables.iter().map(|rel| rel.0));
-            all.push(format!("t.have_rows(&{tables:?})"));
-        }
-        all.join(" && ")
-    }
-
-    /// Emits a tick's stages in execution order: event strata first, then rules with other effects. A stage is one rule
-    /// or a recursive component.
-    fn order(&self, out: &mut String) {
-        let (mut stages, mut conditions) = (0_usize, Conditions::new(self));
-        let mut stage = |plans: &[usize], is_recursive: bool, body: &str| {
-            add(
-                out,
-                format_args!("\nfn s{stages}<'t>({ARGS}) -> Run {{\n{body}    Some(())\n}}\n"),
-            );
-            for plan in plans.iter().filter_map(|at| self.schedule.plans.get(*at)) {
-                match is_recursive {
-                    true => conditions.add_recursive(stages, plan),
-                    false => conditions.add_rule(stages, plan),
-                }
-            }
-            stages += 1;
-        };
-        for (component, members) in self.schedule.strata.components.iter().enumerate() {
-            let plans = self.schedule.of_component.get(component);
-            let plans = plans.map_or(&[][..], Vec::as_slice);
-            if self.schedule.strata.recursive.contains(&component) {
-                let mut body = String::new();
-                self.recursive(members, plans, &mut body);
-                stage(plans, true, &body);
-            } else {
-                for at in plans {
-                    stage(&[*at], false, &self.call(*at));
-                }
-            }
-        }
-        for (at, plan) in self.schedule.plans.iter().enumerate() {
-            if self.action(plan) != Some(Action::Emit) {
-                stage(&[at], false, &self.call(at));
-            }
-        }
-        let all: String = (0..stages).map(|at| format!("s{at}, ")).collect();
-        let words = stages.div_ceil(64);
-        let relations = self.program.relations.len().div_ceil(64);
-        conditions.emit(out);
-        add(
-            out,
-            format_args!(
-                "
-type Stage = for<'t, 'a, 'b> fn(&mut Events<'t>, &'t Tables<'a>, &mut Effects<'b>) -> Run;
-static STAGES: [Stage; {stages}] = [{all}];
-const WORDS: usize = {words};
-const RELATIONS: usize = {relations};
-"
-            ),
-        );
-    }
-
-    fn action(&self, plan: &EventRule) -> Option<Action> {
-        let rule = self.program.rules.get(plan.rule.0 as usize)?;
-        Some(rule.head.action)
-    }
-
-    fn call(&self, at: usize) -> String {
-        let Some(plan) = self.schedule.plans.get(at) else {
-            return String::new();
-        };
-        let (ready, run) = (Self::ready(plan), Self::run(plan, at.to_string(), ""));
-        format!("    if {ready} {{ {run} }}\n")
-    }
-
-    /// A call that records the rule if it bails out.
-    fn run(plan: &EventRule, function: String, more: &str) -> String {
-        let rule = plan.rule.0;
-        format!("if let None = p{function}(e, t, out{more}) {{ return t.give_up({rule}); }}")
-    }
-
-    /// Semi-naive evaluation: each iteration joins only the previous iteration's new rows, once per recursive atom.
-    fn recursive(&self, members: &[RelId], plans: &[usize], out: &mut String) {
-        let sizes: String = members
-            .iter()
-            .map(|m| format!("e.r{}.len(), ", m.0))
-            .collect();
-        let count = members.len();
-        add(
-            out,
-            format_args!(
-                "    let mut first = true;\n    let mut seen = [0_usize; {count}];\n    loop {{\n        let sizes = [{sizes}];\n"
-            ),
-        );
-        for at in plans {
-            let Some(plan) = self.schedule.plans.get(*at) else {
-                continue;
-            };
-            let ready = Self::ready(plan);
-            let place = |rel: RelId| members.iter().position(|m| *m == rel);
-            let drivers = plan.drivers.iter().enumerate();
-            let inner: Vec<(usize, usize)> = drivers
-                .filter_map(|(d, driven)| Some((d, place(driven.rel)?)))
-                .collect();
-            if inner.is_empty() {
-                let run = Self::run(plan, at.to_string(), "");
-                add(
-                    out,
-                    format_args!(
-                        "        if first && {ready} {{ {run} }}
-"
-                    ),
-                );
-            }
-            for (d, m) in inner {
-                let run = Self::run(
-                    plan,
-                    format!("{at}_{d}"),
-                    &format!(", seen[{m}], sizes[{m}]"),
-                );
-                add(
-                    out,
-                    format_args!("        if seen[{m}] < sizes[{m}] && {ready} {{ {run} }}\n"),
-                );
-            }
-        }
-        add(
-            out,
-            format_args!(
-                "        first = false;\n        seen = sizes;\n        if [{sizes}] == seen {{ break; }}\n    }}\n"
-            ),
-        );
-    }
-
-    /// Emits a function for each driving event of a rule, and a dispatcher that picks the event with the fewest rows.
-    fn rule(&self, at: usize, plan: &EventRule, out: &mut String) {
-        let Some(rule) = self.program.rules.get(plan.rule.0 as usize) else {
-            return;
-        };
-        for (d, driven) in plan.drivers.iter().enumerate() {
-            let body = Function::body_of(self, plan, rule, driven);
-            let name = &rule.name;
-            add(
-                out,
-                format_args!(
-                    "\n/// {name}\n#[inline(never)]\nfn p{at}_{d}<'t>({ARGS}, from: usize, to: usize) -> Run {{\n{body}}}\n"
-                ),
-            );
-        }
-        let sizes: Vec<String> = plan
-            .drivers
-            .iter()
-            .map(|d| format!("e.r{}.len()", d.rel.0))
-            .collect();
-        add(
-            out,
-            format_args!(
-                "\nfn p{at}<'t>({ARGS}) -> Run {{\n    let sizes = [{}];\n",
-                sizes.join(", ")
-            ),
-        );
-        let last = plan.drivers.len().saturating_sub(1);
-        for d in 0..last {
-            let least: Vec<String> = (d + 1..=last)
-                .map(|o| format!("sizes[{d}] <= sizes[{o}]"))
-                .collect();
-            add(
-                out,
-                format_args!(
-                    "    if {} {{ return p{at}_{d}(e, t, out, 0, sizes[{d}]); }}\n",
-                    least.join(" && ")
-                ),
-            );
-        }
-        add(
-            out,
-            format_args!("    p{at}_{last}(e, t, out, 0, sizes[{last}])\n}}\n"),
         );
     }
 }

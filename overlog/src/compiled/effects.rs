@@ -56,6 +56,7 @@ impl<'e> Effects<'e> {
     }
 
     /// Queues an update of one column.
+    #[inline(never)]
     pub fn set(
         &mut self,
         rel: u32,

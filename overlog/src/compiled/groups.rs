@@ -26,6 +26,7 @@ impl<K, A> Default for Groups<K, A> {
 
 impl<K: Copy + Eq + Hash, A: Default> Groups<K, A> {
     /// The aggregates of a group.
+    #[inline(never)]
     pub fn of(&mut self, key: K, hasher: &DefaultHashBuilder) -> Option<&mut A> {
         let at = match self.find(&key, hasher) {
             Some(at) => at,
@@ -87,6 +88,7 @@ impl<T> Default for Distinct<T> {
 }
 
 impl<T: Item> Distinct<T> {
+    #[inline(never)]
     pub fn add(&mut self, value: T) {
         self.0.insert(value);
     }
@@ -173,6 +175,7 @@ impl<T: Item> List<T> {
     }
 
     /// The values as a packed list, in ascending order.
+    #[inline(never)]
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
         list(arena, &self.0)
@@ -194,6 +197,7 @@ impl<T: Item> Set<T> {
     }
 
     /// The distinct values as a packed list, in ascending order.
+    #[inline(never)]
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.0.sort_unstable();
         self.0.dedup();
@@ -221,6 +225,7 @@ impl<T, const GREATEST: bool> Default for Extreme<T, GREATEST> {
 
 impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     /// Adds a value. The largest `wanted` determines the length of the result.
+    #[inline(never)]
     pub fn add(&mut self, wanted: i64, value: T) {
         self.limit = self.limit.max(usize::try_from(wanted).unwrap_or_default());
         if !GREATEST && self.items.is_empty() && self.run.last().is_none_or(|last| *last < value) {
@@ -231,6 +236,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     }
 
     /// Like `add` for a constant `wanted`, which allows excess values to be dropped immediately.
+    #[inline(never)]
     pub fn add_fixed(&mut self, wanted: i64, value: T) {
         self.add(wanted, value);
         self.truncate();
@@ -253,6 +259,7 @@ impl<T: Item, const GREATEST: bool> Extreme<T, GREATEST> {
     }
 
     /// The values as a packed list, in ascending order.
+    #[inline(never)]
     pub fn end(mut self, arena: &Bump) -> B<'_> {
         self.truncate();
         self.run.extend(self.items);

@@ -55,7 +55,7 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
         self.all().get(at as usize)
     }
 
-    /// Moves the rows out, so that a rule can append to them while it borrows other events.
+    /// Moves the rows out.
     #[inline]
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
@@ -157,6 +157,33 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
         })
     }
 
+    /// Whether a row has a key.
+    #[inline(never)]
+    pub fn has(&self, key: K, t: &Tables<'_>) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|chains| chains.first(&key, &t.hasher) != NONE)
+    }
+
+    /// The rows with a key.
+    #[inline(never)]
+    pub fn find<'r, T: Copy + Eq + Hash>(
+        &'r self,
+        rows: &'r Rows<'t, T>,
+        key: K,
+        t: &Tables<'_>,
+    ) -> Chain<'r, T> {
+        let (next, at) = match &self.0 {
+            Some(chains) => (chains.next.as_slice(), chains.first(&key, &t.hasher)),
+            None => (&[][..], NONE),
+        };
+        Chain {
+            rows: rows.all(),
+            next,
+            at,
+        }
+    }
+
     /// The indexes of the rows with a key.
     #[inline]
     pub fn of(&self, key: K, hasher: &DefaultHashBuilder) -> impl Iterator<Item = u32> {
@@ -167,6 +194,27 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
             at = *places?.next.get(here as usize)?;
             Some(here)
         })
+    }
+}
+
+/// The result of [`Index::find`].
+pub struct Chain<'r, T> {
+    rows: &'r [T],
+    next: &'r [u32],
+    at: u32,
+}
+
+impl<'r, T> Iterator for Chain<'r, T> {
+    type Item = &'r T;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'r T> {
+        let at = self.at as usize;
+        let (Some(row), Some(next)) = (self.rows.get(at), self.next.get(at)) else {
+            return None;
+        };
+        self.at = *next;
+        Some(row)
     }
 }
 

@@ -45,6 +45,8 @@ pub struct Tables<'s> {
     cursors: RefCell<Vec<Cursor>>,
     memos: [Cell<Option<Memo>>; MEMOS],
     found: Cell<u64>,
+    /// The rows that the running rule has produced.
+    fired: Cell<u64>,
     limit: u64,
     gave_up: Cell<Option<RuleId>>,
 }
@@ -68,6 +70,7 @@ impl<'s> Tables<'s> {
             cursors: RefCell::default(),
             memos: Default::default(),
             found: Cell::new(0),
+            fired: Cell::new(0),
             limit,
             gave_up: Cell::new(None),
         }
@@ -86,10 +89,23 @@ impl<'s> Tables<'s> {
         (self.found.get() <= self.limit).then_some(())
     }
 
-    /// Records the rule that caused a fallback to dataflows.
+    /// Counts a row that the running rule has produced. Returns `None` if the limit is exceeded.
+    #[inline(never)]
+    pub fn fire(&self) -> Option<()> {
+        self.fired.set(self.fired.get() + 1);
+        self.count(1)
+    }
+
+    /// The rows that have been produced since the last call.
+    #[inline]
+    pub fn take_fired(&self) -> u64 {
+        self.fired.take()
+    }
+
+    /// Records the first rule that caused a fallback to dataflows.
     #[cold]
     pub fn give_up(&self, rule: u32) -> Option<()> {
-        self.gave_up.set(Some(RuleId(rule)));
+        self.gave_up.set(self.gave_up().or(Some(RuleId(rule))));
         None
     }
 

@@ -5,6 +5,7 @@ use crate::functions::fast;
 use crate::ir::Type;
 use crate::packed;
 use bumpalo::Bump;
+use std::mem::ManuallyDrop;
 
 /// A packed value.
 pub type B<'t> = &'t [u8];
@@ -35,6 +36,30 @@ pub fn boolean(value: bool) -> B<'static> {
         &[packed::TRUE]
     } else {
         &[packed::FALSE]
+    }
+}
+
+/// Whether two values are equal. Unlike `==`, a call needs no trait resolution.
+#[inline]
+pub fn same(a: B<'_>, b: B<'_>) -> bool {
+    a == b
+}
+
+#[inline]
+pub fn shl(value: i64, distance: i64) -> Option<i64> {
+    if matches!(distance, 0..64) {
+        Some(value << distance)
+    } else {
+        None
+    }
+}
+
+#[inline]
+pub fn shr(value: i64, distance: i64) -> Option<i64> {
+    if matches!(distance, 0..64) {
+        Some(value >> distance)
+    } else {
+        None
     }
 }
 
@@ -95,6 +120,24 @@ pub fn items(list: B<'_>) -> Option<impl Iterator<Item = B<'_>>> {
     packed::is_list(list).then(|| packed::list_items(list))
 }
 
+/// The elements of a list with their positions.
+pub struct Numbered<'t>(i64, packed::ListItems<'t>);
+
+#[inline(never)]
+pub fn numbered(list: B<'_>) -> Option<Numbered<'_>> {
+    packed::is_list(list).then(|| Numbered(-1, packed::list_items(list)))
+}
+
+impl<'t> Iterator for Numbered<'t> {
+    type Item = (i64, B<'t>);
+
+    #[inline(never)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0 += 1;
+        Some((self.0, self.1.next()?))
+    }
+}
+
 /// An element of a list.
 pub fn nth(list: B<'_>, at: i64) -> Option<B<'_>> {
     items(list)?.nth(usize::try_from(at).ok()?)
@@ -104,7 +147,8 @@ pub fn nth(list: B<'_>, at: i64) -> Option<B<'_>> {
 #[derive(Clone, Copy)]
 pub struct Parts<'t, const N: usize> {
     list: B<'t>,
-    first: [B<'t>; N],
+    /// An element that the list lacks is empty.
+    pub first: [B<'t>; N],
     rest: B<'t>,
 }
 
@@ -130,7 +174,7 @@ impl<'t, const N: usize> Parts<'t, N> {
     }
 
     /// The result of `size` for the whole value.
-    #[inline]
+    #[inline(never)]
     pub fn size(&self) -> Option<i64> {
         if !packed::is_list(self.list) {
             return fast::length(self.list);
@@ -164,13 +208,15 @@ pub fn join<'t>(arena: &'t Bump, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
     Some(out.end())
 }
 
-/// A value or a row that is being written into the arena.
-pub struct Writer<'t>(bumpalo::collections::Vec<'t, u8>);
+/// A value or a row that is being written into the arena, which also frees it.
+pub struct Writer<'t>(ManuallyDrop<bumpalo::collections::Vec<'t, u8>>);
 
 impl<'t> Writer<'t> {
     /// Creates a writer with a capacity of `capacity` bytes.
     pub fn new(arena: &'t Bump, capacity: usize) -> Writer<'t> {
-        Writer(bumpalo::collections::Vec::with_capacity_in(capacity, arena))
+        Writer(ManuallyDrop::new(
+            bumpalo::collections::Vec::with_capacity_in(capacity, arena),
+        ))
     }
 
     pub fn put(&mut self, bytes: &[u8]) {
@@ -207,7 +253,7 @@ impl<'t> Writer<'t> {
     /// Returns the written bytes.
     #[inline]
     pub fn end(self) -> B<'t> {
-        self.0.into_bump_slice()
+        ManuallyDrop::into_inner(self.0).into_bump_slice()
     }
 }
 

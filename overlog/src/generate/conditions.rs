@@ -76,6 +76,20 @@ impl<'p> Conditions<'p> {
         all
     }
 
+    /// The number of rules that read an event. One with few readers is likely to be rare.
+    pub fn readers(&self, event: RelId) -> usize {
+        self.readers.get(&event).copied().unwrap_or_default()
+    }
+
+    /// The events of a rule that may be empty although its stage runs.
+    pub fn unchecked(&self, plan: &EventRule) -> Vec<RelId> {
+        let (all, mut events) = (self.of(plan), plan.events.clone());
+        for Condition::HasValue(rel, ..) | Condition::HasRows(rel) in all.iter().take(CONDITIONS) {
+            events.retain(|event| event != rel);
+        }
+        events
+    }
+
     /// Adds a stage that consists of one rule.
     pub fn add_rule(&mut self, stage: usize, plan: &EventRule) {
         let all = self.of(plan);
@@ -104,7 +118,7 @@ impl<'p> Conditions<'p> {
         }
     }
 
-    /// Emits `Events::wake`, which a rule calls after it has added rows to an event.
+    /// Emits `Events::wake`, which runs after a rule has added rows to an event.
     pub fn emit(&self, out: &mut String) {
         let stages = |(rel, _)| self.by_event.get(&rel).map(Stages::code);
         let stages = self.plans.relations().map(stages);

@@ -1,4 +1,4 @@
-//! Generates code for expressions. An evaluation error bails out with `?`.
+//! Generates code for expressions. An evaluation error bails out with `need!`.
 
 use super::function::Function;
 use super::types::{Ty, constant, convert, equal, literal};
@@ -22,7 +22,7 @@ impl Function<'_> {
             Expr::Unary(UnaryOp::Not, a) => (format!("!{}", self.expr_as(a, Ty::Bool)), Ty::Bool),
             Expr::Unary(UnaryOp::Neg, a) => {
                 let a = self.expr_as(a, Ty::Int);
-                (format!("i64::checked_neg({a})?"), Ty::Int)
+                (format!("need!(i64::checked_neg({a}))"), Ty::Int)
             }
             Expr::Binary(op, a, b) => self.binary(*op, a, b),
             Expr::Cond(c, a, b) => {
@@ -40,10 +40,10 @@ impl Function<'_> {
                     && matches!(self.type_of(v.0 as usize), Ty::Packed(_))
                     && self.has_parts(v.0 as usize, at + 1)
                 {
-                    return (format!("l{}.nth({at})?", v.0), Ty::ANY);
+                    return (format!("element!(l{}, {at})", v.0), Ty::ANY);
                 }
                 let (list, at) = (self.expr_as(list, Ty::LIST), self.expr_as(at, Ty::Int));
-                (format!("nth({list}, {at})?"), Ty::ANY)
+                (format!("need!(nth({list}, {at}))"), Ty::ANY)
             }
             Expr::Call(id, args) => self.call(id.0 as usize, args),
         }
@@ -103,7 +103,7 @@ impl Function<'_> {
         let ((x, tx), (y, ty)) = (self.expr(a), self.expr(b));
         if [tx, ty].contains(&FLOAT) {
             let (x, y) = (convert(x, tx, Ty::ANY), convert(y, ty, Ty::ANY));
-            let value = format!("t.arithmetic(overlog::ir::BinaryOp::{op:?}, {x}, {y})?");
+            let value = format!("need!(t.arithmetic(overlog::ir::BinaryOp::{op:?}, {x}, {y}))");
             return (convert(value, Ty::ANY, FLOAT), FLOAT);
         }
         if op == BinaryOp::Add && tx != Ty::Int && ty != Ty::Int {
@@ -111,7 +111,7 @@ impl Function<'_> {
                 (Ty::Packed(Type::Any), t) | (t, _) => t,
             };
             let (x, y) = (convert(x, tx, Ty::ANY), convert(y, ty, Ty::ANY));
-            return (format!("t.add({x}, {y})?"), known);
+            return (format!("need!(t.add({x}, {y}))"), known);
         }
         let (x, y) = (convert(x, tx, Ty::Int), convert(y, ty, Ty::Int));
         let name = match op {
@@ -121,7 +121,7 @@ impl Function<'_> {
             BinaryOp::Div => "div",
             _ => "rem",
         };
-        (format!("i64::checked_{name}({x}, {y})?"), Ty::Int)
+        (format!("need!(i64::checked_{name}({x}, {y}))"), Ty::Int)
     }
 
     fn list(&mut self, items: &[Expr]) -> (String, Ty) {
@@ -160,9 +160,12 @@ impl Function<'_> {
                 if matches!(self.type_of(v.0 as usize), Ty::Packed(_))
                     && self.has_parts(v.0 as usize, 0) =>
             {
-                (format!("l{}.size()?", v.0), Ty::Int)
+                (format!("need!(l{}.size())", v.0), Ty::Int)
             }
-            ("size", [a]) => (format!("size({})?", self.expr_as(a, Ty::ANY)), Ty::Int),
+            ("size", [a]) => (
+                format!("need!(size({}))", self.expr_as(a, Ty::ANY)),
+                Ty::Int,
+            ),
             ("contains", [Expr::List(items), x]) if items.iter().all(is_constant) => {
                 self.one_of(items.iter().filter_map(packed_constant), x)
             }
@@ -171,12 +174,15 @@ impl Function<'_> {
             }
             ("contains", [a, b]) => {
                 let (a, b) = (self.expr_as(a, Ty::ANY), self.expr_as(b, Ty::ANY));
-                (format!("contains({a}, {b})?"), Ty::Bool)
+                (format!("need!(contains({a}, {b}))"), Ty::Bool)
             }
-            ("head", [a]) => (format!("head({})?", self.expr_as(a, Ty::ANY)), Ty::ANY),
+            ("head", [a]) => (
+                format!("need!(head({}))", self.expr_as(a, Ty::ANY)),
+                Ty::ANY,
+            ),
             ("tail", [a]) => {
                 let a = self.expr_as(a, Ty::ANY);
-                (format!("tail(t.arena, {a})?"), Ty::LIST)
+                (format!("need!(tail(t.arena, {a}))"), Ty::LIST)
             }
             ("band" | "bor" | "bxor", [a, b]) => {
                 let sign = match function.name.as_str() {
@@ -189,8 +195,7 @@ impl Function<'_> {
             }
             (name @ ("shl" | "shr"), [a, b]) => {
                 let (a, b) = (self.expr_as(a, Ty::Int), self.expr_as(b, Ty::Int));
-                let distance = format!("u32::try_from({b}).ok()?");
-                (format!("i64::checked_{name}({a}, {distance})?"), Ty::Int)
+                (format!("need!({name}({a}, {b}))"), Ty::Int)
             }
             ("min" | "max", [a, b]) => {
                 let ((x, tx), (y, ty)) = (self.expr(a), self.expr(b));
@@ -200,7 +205,7 @@ impl Function<'_> {
             }
             _ => {
                 let args: Vec<String> = args.iter().map(|a| self.expr_as(a, Ty::ANY)).collect();
-                let value = format!("t.call({id}, &[{}])?", args.join(", "));
+                let value = format!("need!(t.call({id}, &[{}]))", args.join(", "));
                 (convert(value, Ty::ANY, result), result)
             }
         }

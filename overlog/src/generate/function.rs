@@ -85,12 +85,12 @@ impl<'g> Function<'g> {
 
     fn write(&mut self, driven: &Driven) -> String {
         let rel = driven.rel;
-        self.line(&format!(
-            "'l0: for r0 in events.r{}.part(from, to) {{",
-            rel.0
-        ));
-        self.miss = "continue 'l0".to_string();
-        self.open = 1;
+        let rows = if self.plans.is_recursive(self.rule) {
+            "part(from, to)"
+        } else {
+            "all()"
+        };
+        self.enter(0, "r0", &format!("e.r{}.{rows}.iter()", rel.0));
         for (c, col) in driven.cols.iter().enumerate() {
             let ty = self.plans.column(rel, c);
             self.bind(col, &format!("r0.c{c}"), ty);
@@ -103,10 +103,11 @@ impl<'g> Function<'g> {
             let r = rel.0;
             all += &format!("    e.i{r}_{x}.follow(&e.r{r}, {key}, t);\n");
         }
-        let (loops, rule) = (&self.out, self.plan.rule.0);
-        format!(
-            "{all}{before}    let events = &*e;\n    let mut fired = 0;\n{loops}{after}    out.fired({rule}, fired);\n    Some(())\n"
-        )
+        self.plans
+            .event_indexes_used
+            .borrow_mut()
+            .extend(&self.event_indexes);
+        format!("{all}{before}{}{after}    Some(())\n", self.out)
     }
 
     pub fn line(&mut self, text: &str) {
@@ -166,9 +167,12 @@ impl<'g> Function<'g> {
         self.runs.get(&(v.0 as usize)).copied()
     }
 
-    /// Opens a loop, which becomes the target of `miss`.
-    pub fn enter(&mut self, label: usize, text: &str) {
-        self.line(&format!("'l{label}: {text} {{"));
+    /// Opens a loop, which becomes the target of `miss`. A `for` would compile more slowly.
+    pub fn enter(&mut self, label: usize, pattern: &str, iterator: &str) {
+        self.line(&format!("let mut it = {iterator};"));
+        self.line(&format!(
+            "'l{label}: while let Some({pattern}) = Iterator::next(&mut it) {{"
+        ));
         self.open += 1;
         self.miss = format!("continue 'l{label}");
     }
@@ -237,7 +241,8 @@ impl<'g> Function<'g> {
                     let range = ends.join(", ");
                     self.enter(
                         n,
-                        &format!("for (n{n}, i{n}) in (0_i64..).zip(range({range})?)"),
+                        &format!("(n{n}, i{n})"),
+                        &format!("(0_i64..).zip(need!(range({range})))"),
                     );
                     self.bind(pos, &format!("n{n}"), Ty::Int);
                     self.bind(item, &format!("i{n}"), Ty::Int);
@@ -247,7 +252,8 @@ impl<'g> Function<'g> {
                     let n = self.name();
                     self.enter(
                         n,
-                        &format!("for (n{n}, i{n}) in (0_i64..).zip(items({list})?)"),
+                        &format!("(n{n}, i{n})"),
+                        &format!("need!(numbered({list}))"),
                     );
                     self.bind(pos, &format!("n{n}"), Ty::Int);
                     self.bind(item, &format!("i{n}"), Ty::ANY);
@@ -270,7 +276,17 @@ impl<'g> Function<'g> {
         self.line(&format!("let found = 'b{n}: {{"));
         self.open += 1;
         self.miss = format!("break 'b{n} false");
-        self.source(source, cols);
+        match source {
+            Source::Event {
+                rel,
+                by: Some((x, key)),
+                ..
+            } if self.unindexed(*rel, Some(*x), cols).is_empty() => {
+                let key = self.event_key(*rel, *x, key);
+                self.miss_if(&format!("!e.i{}_{x}.has({key}, t)", rel.0));
+            }
+            _ => self.source(source, cols),
+        }
         self.line(&format!("break 'b{n} true;"));
         self.leave(open + 1);
         self.line("false");
@@ -361,7 +377,8 @@ impl<'g> Function<'g> {
                 let bound = bound.join(", ");
                 self.enter(
                     n,
-                    &format!("for mut p{n} in t.on_demand({}, &[{bound}])?", rel.0),
+                    &format!("mut p{n}"),
+                    &format!("need!(t.on_demand({}, &[{bound}])).into_iter()", rel.0),
                 );
                 self.take(
                     n,
@@ -377,39 +394,54 @@ impl<'g> Function<'g> {
 
     fn event(&mut self, rel: RelId, by: Option<&(usize, Vec<Operand>)>, cols: &[Col]) {
         let (r, n) = (rel.0, self.name());
-        let mut known: &[usize] = &[];
-        match by {
-            None => self.enter(n, &format!("for r{n} in events.r{r}.all()")),
-            Some((x, key)) => {
-                self.event_indexes.insert((rel, *x));
-                known = self
-                    .plans
-                    .event_indexes(rel)
-                    .get(*x)
-                    .map_or(&[], Vec::as_slice);
-                let mut values = String::new();
-                for (operand, column) in key.iter().zip(known) {
-                    if let Operand::Slot(slot) = operand {
-                        self.wants(*slot, false);
-                    }
-                    let (value, have) = self.operand(operand);
-                    let want = self.plans.column(rel, *column);
-                    values += &self.as_key(value, have, want);
-                    values += ", ";
-                }
-                self.enter(
-                    n,
-                    &format!("for n{n} in events.i{r}_{x}.of(({values}), &t.hasher)"),
-                );
-                self.line(&format!("let r{n} = events.r{r}.get(n{n})?;"));
-            }
+        let rows = match by {
+            None => format!("e.r{r}.all().iter()"),
+            Some((x, key)) => format!(
+                "e.i{r}_{x}.find(&e.r{r}, {}, t)",
+                self.event_key(rel, *x, key)
+            ),
+        };
+        self.enter(n, &format!("r{n}"), &rows);
+        for (c, col) in self.unindexed(rel, by.map(|(x, _)| *x), cols) {
+            self.bind(col, &format!("r{n}.c{c}"), self.plans.column(rel, c));
         }
-        for (c, col) in cols.iter().enumerate() {
-            if matches!(col, Col::Bind(_)) || !known.contains(&c) {
-                let ty = self.plans.column(rel, c);
-                self.bind(col, &format!("r{n}.c{c}"), ty);
+    }
+
+    /// The columns of an event that remain to be bound or compared after a lookup in a hash index.
+    fn unindexed<'c>(
+        &self,
+        rel: RelId,
+        index: Option<usize>,
+        cols: &'c [Col],
+    ) -> Vec<(usize, &'c Col)> {
+        let known = index.and_then(|x| self.plans.event_indexes(rel).get(x));
+        let remains = |(c, col): &(usize, &Col)| match col {
+            Col::Skip => false,
+            Col::Bind(_) => true,
+            Col::Check(_) => !known.is_some_and(|known| known.contains(c)),
+        };
+        cols.iter().enumerate().filter(remains).collect()
+    }
+
+    /// The tuple to look up in a hash index of an event.
+    fn event_key(&mut self, rel: RelId, index: usize, key: &[Operand]) -> String {
+        self.event_indexes.insert((rel, index));
+        let columns = self
+            .plans
+            .event_indexes(rel)
+            .get(index)
+            .into_iter()
+            .flatten();
+        let mut values = String::new();
+        for (operand, column) in key.iter().zip(columns) {
+            if let Operand::Slot(slot) = operand {
+                self.wants(*slot, false);
             }
+            let (value, have) = self.operand(operand);
+            values += &self.as_key(value, have, self.plans.column(rel, *column));
+            values += ", ";
         }
+        format!("({values})")
     }
 
     /// Converts a lookup key to a column's type. A type mismatch is a miss, not an error.
@@ -442,47 +474,29 @@ impl<'g> Function<'g> {
             self.catch_up();
         }
         let (n, keys) = (self.name(), def.key_columns);
-        let width = prefix.len();
-        let mut key = String::new();
-        for at in 0..=width {
-            if one && at == keys {
-                key += ".key()";
-            }
-            if one && at == def.unique_width {
-                key += ".identity()";
-            }
-            if let Some(operand) = prefix.get(at) {
-                key += &format!(".with({})", self.operand(operand).0);
-            }
-        }
-        self.key(&format!("k{n}"), &key);
+        let (id, width) = (index.0, prefix.len());
+        let nest = |rest, operand| format!("({}, {rest})", self.operand(operand).0);
+        let prefix = prefix.iter().rfold("()".to_string(), nest);
+        // The columns after the prefix start either in the key or in the value.
+        let later = (width < keys).then(|| keys - width);
+        let row = match later {
+            _ if cols.is_empty() => "_".to_string(),
+            Some(_) => format!("(mut p{n}, v{n}x)"),
+            None => format!("(mut p{n}, _)"),
+        };
         if one {
-            let id = index.0;
-            self.enter(n, &format!("for (k{n}x, v{n}x) in t.point({id}, &k{n})"));
+            let (unique, miss) = (def.unique_width, &self.miss);
+            self.line(&format!(
+                "let Some({row}) = t.find({id}, ({keys}, {unique}), {prefix}) else {{ {miss} }};"
+            ));
         } else {
-            let low = self.bound(&range.low, &format!("lo{n}"));
-            let high = self.bound(&range.high, &format!("hi{n}"));
-            let id = index.0;
+            let (low, high) = (self.bound(&range.low), self.bound(&range.high));
             self.enter(
                 n,
-                &format!(
-                    "for (k{n}x, v{n}x) in t.scan({id}, {keys}, (&k{n}, {width}), ({low}, {high}))"
-                ),
+                &row,
+                &format!("t.find_all({id}, {keys}, {prefix}, &({low}, {high}))"),
             );
         }
-        if cols.is_empty() {
-            return;
-        }
-        // The columns after the prefix start either in the key or in the value.
-        let later = if width < keys {
-            self.line(&format!("let mut p{n} = k{n}x.get(k{n}.bytes().len()..)?;"));
-            Some(keys - width)
-        } else {
-            self.line(&format!(
-                "let mut p{n} = v{n}x.get(k{n}.bytes().len() - k{n}x.len()..)?;"
-            ));
-            None
-        };
         let types = def.order.iter().skip(width);
         let types = types.map(|c| plans.column(def.rel, *c)).collect();
         self.take(n, types, cols, later);
@@ -510,14 +524,11 @@ impl<'g> Function<'g> {
                 self.line(&format!("p{n} = v{n}x;"));
             }
             match run {
-                [(at, col, ty)] => {
-                    self.line(&format!("let c{n}_{at} = {}(&mut p{n});", ty.take()));
-                    self.bind(col, &format!("c{n}_{at}"), *ty);
-                }
+                [(_, Col::Skip, _)] => self.line(&format!("take(&mut p{n});")),
+                [(_, col, ty)] => self.bind(col, &format!("{}(&mut p{n})", ty.take()), *ty),
                 _ => self.take_run(n, run),
             }
         }
-        self.line(&format!("let _ = p{n};"));
     }
 
     /// Splits off adjacent columns of `p` that stay packed.
@@ -534,21 +545,12 @@ impl<'g> Function<'g> {
         }
     }
 
-    /// Declares a key. It is built in place, because each move would copy it.
-    fn key(&mut self, name: &str, calls: &str) {
-        self.line(&format!("let mut {name} = Key::default();"));
-        if !calls.is_empty() {
-            self.line(&format!("{name}{calls};"));
-        }
-    }
-
-    fn bound(&mut self, bound: &Option<(Operand, bool)>, name: &str) -> String {
+    fn bound(&self, bound: &Option<(Operand, bool)>) -> String {
         let Some((operand, excluded)) = bound else {
             return "None".to_string();
         };
-        let value = self.operand(operand).0;
-        self.key(name, &format!(".with({value})"));
-        format!("Some(({name}.bytes(), {excluded}))")
+        let (value, ty) = self.operand(operand);
+        format!("Some(({}, {excluded}))", convert(value, ty, Ty::ANY))
     }
 
     /// Brings lagging views up to date before they are read.

@@ -29,7 +29,7 @@ impl Function<'_> {
             let key = self.key_of(&values);
             self.line(&key);
             self.line(&format!("out.delete({}, w);", rel.0));
-            self.line("fired += 1; t.count(1)?;");
+            self.line("need!(t.fire());");
             self.leave(0);
             return Default::default();
         }
@@ -46,34 +46,16 @@ impl Function<'_> {
         self.frame()
     }
 
-    /// Whether the rule may read its own output in the same tick.
-    fn is_recursive(&self) -> bool {
-        let strata = &self.plans.schedule.strata;
-        let component = strata.of.get(&self.rule.head.rel);
-        component.is_some_and(|c| strata.recursive.contains(c))
-    }
-
     /// The code around the loops. A recursive rule buffers its output until they finish.
     fn frame(&self) -> (String, String) {
-        if self.rule.head.action != Action::Emit {
+        if !self.plans.is_recursive(self.rule) {
             return Default::default();
         }
-        let rel = self.rule.head.rel;
-        if self.is_recursive() {
-            return (
-                "    let mut rows = Vec::new();\n".to_string(),
-                format!(
-                    "    if !rows.is_empty() {{ t.count(rows.len())?; e.r{0}.extend(&rows, t); e.wake({0}); }}\n",
-                    rel.0
-                ),
-            );
-        }
-        // The rule does not read its own head, so it can append directly.
+        let rel = self.rule.head.rel.0;
         (
-            format!("    let mut rows = e.r{}.take();\n", rel.0),
+            "    let mut rows = Vec::new();\n".to_string(),
             format!(
-                "    let some = !rows.is_empty();\n    e.r{0} = rows;\n    if some {{ e.wake({0}); }}\n",
-                rel.0
+                "    if !rows.is_empty() {{ need!(t.count(0)); e.r{rel}.extend(&rows, t); }}\n"
             ),
         )
     }
@@ -87,15 +69,13 @@ impl Function<'_> {
                 .enumerate()
                 .filter_map(|(c, v)| Some((c, v.as_ref()?)))
         };
-        self.line("fired += 1;");
         match self.rule.head.action {
             Action::Emit => {
                 let columns: String = given().map(|(c, v)| format!("c{c}: {v}, ")).collect();
-                if self.is_recursive() {
-                    self.line(&format!("rows.push(R{rel} {{ {columns}}});"));
-                    return;
-                }
-                self.line(&format!("rows.push(R{rel} {{ {columns}}}, t);"));
+                self.line(&match self.plans.is_recursive(self.rule) {
+                    true => format!("rows.push(R{rel} {{ {columns}}});"),
+                    false => format!("e.r{rel}.push(R{rel} {{ {columns}}}, t);"),
+                });
             }
             Action::Insert => self.insert(values),
             Action::Next | Action::Send => {
@@ -116,7 +96,7 @@ impl Function<'_> {
             Action::Update => self.update(values),
             Action::Derive => {}
         }
-        self.line("t.count(1)?;");
+        self.line("need!(t.fire());");
     }
 
     /// The columns of the key in the order of the primary arrangement.
@@ -216,7 +196,7 @@ impl Function<'_> {
             .map(|(n, a)| format!("group.{n}.{}; ", a.add))
             .collect();
         self.line(&format!(
-            "let group = groups.of(({key}), &t.hasher)?; {adds}"
+            "let group = need!(groups.of(({key}), &t.hasher)); {adds}"
         ));
         self.leave(0);
         let types: String = aggregates.iter().map(|a| format!("{}, ", a.rust)).collect();
@@ -233,8 +213,7 @@ impl Function<'_> {
     fn end_groups(&mut self, aggregates: &[Accumulator]) -> String {
         let rel = self.rule.head.rel;
         let start = self.text().len();
-        self.enter(0, "for (by, group) in groups.end()");
-        self.line("let _ = (&by, &group);");
+        self.enter(0, "(by, group)", "groups.end().into_iter()");
         let (mut values, mut keys, mut ended) = (Vec::new(), 0..self.rule.head.args.len(), 0);
         for (at, arg) in self.rule.head.args.iter().enumerate() {
             let want = self.plans.column(rel, at);
@@ -246,7 +225,7 @@ impl Function<'_> {
                     };
                     let value = format!("group.{ended}.{}", accumulator.end);
                     let value = match accumulator.may_lack {
-                        true => format!("{value}?"),
+                        true => format!("need!({value})"),
                         false => value,
                     };
                     ended += 1;

@@ -102,7 +102,7 @@ impl Function<'_> {
     /// Emits one rule of a view. `given` maps variables to bound columns.
     fn rule_of_view(&mut self, body: &Body, known: &[bool], given: &[(VarId, usize)]) -> String {
         let (view, plans) = (self.rule.head.rel, self.plans);
-        self.enter(0, "for _ in [()]");
+        self.enter(0, "_", "0..1");
         for (var, column) in given {
             self.set(
                 var.0 as usize,
@@ -124,7 +124,7 @@ impl Function<'_> {
             columns += &format!("c{c}: x{c}, ");
         }
         self.line(&format!("rows.push(R{} {{ {columns}}}, t);", view.0));
-        self.line("t.count(1)?;");
+        self.line("need!(t.count(1));");
         self.leave(0);
         self.split_off(0)
     }
@@ -141,8 +141,8 @@ impl Function<'_> {
         let asked = (view, known.iter().map(Option::is_some).collect());
         let (n, function) = (self.name(), name(&asked));
         self.plans.asked.borrow_mut().insert(asked);
-        self.line(&format!("let d{n} = {function}(t{args})?;"));
-        self.enter(n, &format!("for r{n} in d{n}.all()"));
+        self.line(&format!("let d{n} = need!({function}(t{args}));"));
+        self.enter(n, &format!("r{n}"), &format!("d{n}.all().iter()"));
         n
     }
 }

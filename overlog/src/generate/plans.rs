@@ -1,6 +1,6 @@
 //! The plans of a program, which all generated functions share.
 
-use crate::ir::{Program, RelId};
+use crate::ir::{Action, Program, RelId, Rule};
 use crate::plan::{Indexes, Schedule};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,6 +18,17 @@ pub(super) struct Plans<'p> {
     pub(super) asked: RefCell<BTreeSet<DemandPattern>>,
     /// The emitted items that several relations may share.
     pub(super) shared: RefCell<BTreeSet<String>>,
+    /// The hash indexes of events that the emitted rules read.
+    pub(super) event_indexes_used: RefCell<BTreeSet<(RelId, usize)>>,
+}
+
+impl Plans<'_> {
+    /// Whether a rule may read its own output in the same tick.
+    pub(super) fn is_recursive(&self, rule: &Rule) -> bool {
+        let strata = &self.schedule.strata;
+        let component = strata.of.get(&rule.head.rel);
+        rule.head.action == Action::Emit && component.is_some_and(|c| strata.recursive.contains(c))
+    }
 }
 
 /// Appends text. Writing to a `String` cannot fail.

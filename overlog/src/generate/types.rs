@@ -81,7 +81,7 @@ pub fn pattern(bytes: &[u8]) -> String {
 
 /// Packed bytes as a Rust literal.
 pub fn literal(bytes: &[u8]) -> String {
-    pattern(bytes) + ".as_slice()"
+    format!("({} as B)", pattern(bytes))
 }
 
 pub fn constant(bytes: &[u8]) -> (String, Ty) {
@@ -106,9 +106,9 @@ pub fn convert(value: String, have: Ty, want: Ty) -> String {
     match (have, want) {
         (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) | (Ty::Packed(_), Ty::ANY) => value,
         (Ty::Packed(a), Ty::Packed(b)) if a == b => value,
-        (Ty::Packed(_), Ty::Packed(ty)) => format!("typed({value}, Type::{ty:?})?"),
-        (Ty::Packed(_), Ty::Int) => format!("as_int({value})?"),
-        (Ty::Packed(_), Ty::Bool) => format!("as_bool({value})?"),
+        (Ty::Packed(_), Ty::Packed(ty)) => format!("need!(typed({value}, Type::{ty:?}))"),
+        (Ty::Packed(_), Ty::Int) => format!("need!(as_int({value}))"),
+        (Ty::Packed(_), Ty::Bool) => format!("need!(as_bool({value}))"),
         (Ty::Int, Ty::ANY) => format!("t.pack({value})"),
         (Ty::Bool, Ty::ANY) => format!("boolean({value})"),
         // The checker admits other combinations only where they fail at run time.
@@ -119,7 +119,8 @@ pub fn convert(value: String, have: Ty, want: Ty) -> String {
 /// An equality test between any two representations.
 pub fn equal(a: &str, ta: Ty, b: &str, tb: Ty) -> String {
     match (ta, tb) {
-        (Ty::Packed(_), Ty::Packed(_)) | (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) => {
+        (Ty::Packed(_), Ty::Packed(_)) => format!("same({a}, {b})"),
+        (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) => {
             format!("{a} == {b}")
         }
         (Ty::Packed(_), Ty::Int) => format!("is_int({a}, {b})"),
