@@ -2,7 +2,7 @@
 //!
 //! `BOOMFS_RULES` names a directory of rule files to test instead of the built-in ones; `BOOMFS_CASES` is the number of
 //! cases of each property (7 by default, 64 with `BOOMFS_TEST_SCALE=10`); `BOOMFS_SEED` is the seed of the model's.
-//! The programs include test rules and so have no compiled code: they run on the dataflow engine.
+//! Each input goes both to the generated rules and to an interpreted copy with invariants (`lockstep.rs`).
 
 #![allow(
     clippy::unwrap_used,
@@ -24,6 +24,9 @@ mod driver;
 
 #[path = "suite/helpers.rs"]
 mod helpers;
+
+#[path = "suite/lockstep.rs"]
+mod lockstep;
 
 #[path = "suite/resource_limits.rs"]
 mod resource_limits;

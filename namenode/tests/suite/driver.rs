@@ -6,46 +6,13 @@ mod commands;
 
 pub use commands::*;
 
+use crate::lockstep::{Lockstep, Plans};
 use boomfs_namenode::rules;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
-use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
-
-/// What runs a program: the engine or the oracle.
-pub trait Engine: Sized {
-    /// See [`overlog::node::Node::new`].
-    fn make(program: Arc<Program>, options: Options) -> Result<Self, RunError>;
-    /// See [`overlog::node::Node::start`].
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError>;
-    /// See [`overlog::node::Node::run`].
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError>;
-    /// See [`overlog::node::Node::rows`].
-    fn rows(&mut self, rel: RelId) -> Vec<Row>;
-}
-
-macro_rules! engine {
-    ($ty:ty, $new:path) => {
-        impl Engine for $ty {
-            fn make(program: Arc<Program>, options: Options) -> Result<Self, RunError> {
-                $new(program, options)
-            }
-            fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-                <$ty>::start(self, new, time)
-            }
-            fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-                <$ty>::run(self, inputs, time)
-            }
-            fn rows(&mut self, rel: RelId) -> Vec<Row> {
-                <$ty>::rows(self, rel).unwrap()
-            }
-        }
-    };
-}
-engine!(Node, new_node);
-engine!(overlog::oracle::Node, overlog::oracle::Node::new);
 
 pub fn s(text: &str) -> Value {
     Value::str(text)
@@ -122,20 +89,20 @@ pub fn cases() -> u32 {
 }
 
 /// Creates a node. Planning costs more than most tests do, so each program is planned once.
-pub fn new_node(program: Arc<Program>, options: Options) -> Result<Node, RunError> {
-    static PLANS: Mutex<Vec<Planned>> = Mutex::new(Vec::new());
+pub fn new_node(program: Arc<Program>, options: Options) -> Result<Lockstep, RunError> {
+    static PLANS: Mutex<Vec<Plans>> = Mutex::new(Vec::new());
     let mut plans = PLANS.lock().unwrap();
-    let is_same = |planned: &&Planned| Arc::ptr_eq(planned.program(), &program);
+    let is_same = |planned: &&Plans| Arc::ptr_eq(planned.program(), &program);
     let planned = match plans.iter().find(is_same) {
         Some(planned) => planned.clone(),
         None => {
-            let planned = Planned::new(program)?;
+            let planned = Plans::new(program)?;
             plans.push(planned.clone());
             planned
         }
     };
     drop(plans);
-    Node::of(&planned, options)
+    Lockstep::of(&planned, options)
 }
 
 /// The result of a command or read request: the payload, or the name of the error.
@@ -166,8 +133,8 @@ pub struct Client {
 pub type Sent = (String, Vec<Value>);
 
 /// A node under test and its log.
-pub struct Cluster<E> {
-    pub node: E,
+pub struct Driver {
+    pub node: Lockstep,
     pub program: Arc<Program>,
     pub slot: i64,
     pub wall: i64,
@@ -193,17 +160,15 @@ pub fn observed(program: &Program) -> Vec<RelId> {
     names.iter().filter_map(|name| program.find(name)).collect()
 }
 
-pub type Driver = Cluster<overlog::node::Node>;
-
-impl<E: Engine> Cluster<E> {
+impl Driver {
     /// A new store, started and configured with this replication.
-    pub fn new(replication: i64) -> Cluster<E> {
-        Cluster::blank().configured(replication)
+    pub fn new(replication: i64) -> Driver {
+        Driver::blank().configured(replication)
     }
 
     /// A cluster that an earlier release has bootstrapped, and whose upgrade is not finished.
-    pub fn at_level(level: i64) -> Cluster<E> {
-        let mut c = Cluster::blank();
+    pub fn at_level(level: i64) -> Driver {
+        let mut c = Driver::blank();
         let settings = list([1, 65_536, level].map(i));
         let configure = [0; 6].map(i).into_iter();
         let configure = configure.chain([none(), s("configure"), i(0), none(), settings]);
@@ -213,7 +178,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Bootstraps a cluster with this replication.
-    pub fn configured(mut self, replication: i64) -> Cluster<E> {
+    pub fn configured(mut self, replication: i64) -> Driver {
         let me = Value::addr("nn");
         self.feed(
             "configure",
@@ -224,16 +189,16 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// A new store, started.
-    pub fn blank() -> Cluster<E> {
-        Cluster::running(program())
+    pub fn blank() -> Driver {
+        Driver::running(program())
     }
 
     /// A new store with the given rules, started.
-    pub fn running(program: Arc<Program>) -> Cluster<E> {
+    pub fn running(program: Arc<Program>) -> Driver {
         let mut options = Options::new(Value::addr("nn"));
         options.observe = observed(&program);
-        let node = E::make(Arc::clone(&program), options).unwrap();
-        let mut cluster = Cluster {
+        let node = new_node(Arc::clone(&program), options).unwrap();
+        let mut cluster = Driver {
             node,
             program,
             slot: 0,
@@ -665,7 +630,12 @@ impl<E: Engine> Cluster<E> {
 
     pub fn rows(&mut self, name: &str) -> Vec<Vec<Value>> {
         let rel = self.rel(name);
-        self.node.rows(rel).iter().map(Row::values).collect()
+        self.node
+            .rows(rel)
+            .unwrap()
+            .iter()
+            .map(Row::values)
+            .collect()
     }
 
     /// All replicated tables.
@@ -682,7 +652,12 @@ impl<E: Engine> Cluster<E> {
         };
         ids.into_iter()
             .filter(is_replicated)
-            .map(|id| (program.relation(id).name.clone(), self.node.rows(id)))
+            .map(|id| {
+                (
+                    program.relation(id).name.clone(),
+                    self.node.rows(id).unwrap(),
+                )
+            })
             .collect()
     }
 }

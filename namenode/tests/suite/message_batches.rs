@@ -3,9 +3,9 @@
 
 use super::paxos_mutants::Mutant;
 use super::{InFlight, MS, Net, Rng, mutated_program, of_case, program, seed};
+use crate::lockstep::Plans;
 use overlog::api::Time;
 use overlog::ir::RelId;
-use overlog::node::Planned;
 use overlog::{Row, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -53,7 +53,7 @@ impl Outcome {
 }
 
 /// Nodes to which much has happened, always the same for a case.
-fn net_of(programs: &[Planned; 2], case: u32) -> Net {
+fn net_of(programs: &[Plans; 2], case: u32) -> Net {
     let mut rng = Rng(seed().wrapping_mul(2_000_003) + u64::from(case));
     let (program, count) = of_case(programs, case);
     let mut net = Net::new(program, count, &mut rng);
@@ -159,7 +159,7 @@ fn orders(count: usize) -> Vec<Vec<usize>> {
 }
 
 /// How many messages came together; or what they did that they do in no order.
-fn try_case(programs: &[Planned; 2], case: u32) -> Result<usize, String> {
+fn try_case(programs: &[Plans; 2], case: u32) -> Result<usize, String> {
     let mut net = net_of(programs, case);
     let Some((at, rows)) = arrivals(&net, &mut Rng(u64::from(case))) else {
         return Ok(0);

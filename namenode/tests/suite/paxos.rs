@@ -11,9 +11,9 @@ mod paxos_mutants;
 mod quorums;
 mod timed_faults;
 
+use crate::lockstep::{Lockstep, Plans};
 use overlog::api::{Change, Message, Options, Output, Time};
 use overlog::ir::{RelId, RelKind, TableClass};
-use overlog::node::{Node, Planned};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
 use paxos_mutants::Mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,12 +21,12 @@ use std::sync::Arc;
 
 const MS: i64 = 1_000_000;
 
-fn program(count: usize) -> Planned {
+fn program(count: usize) -> Plans {
     mutated_program(count, None)
 }
 
 /// The rules for `count` nodes, optionally with a mutation.
-fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Planned {
+fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Plans {
     let members: Vec<String> = (1..=count).map(|n| n.to_string()).collect();
     let nodes: String = (1..=count)
         .map(|n| format!("namenode({n}, {n}, \"\", @\"n{n}\");\n"))
@@ -40,7 +40,7 @@ fn mutated_program(count: usize, mutant: Option<&Mutant>) -> Planned {
 }
 
 /// The rules with these facts about the members.
-fn program_with(facts: &str, mutant: Option<&Mutant>) -> Planned {
+fn program_with(facts: &str, mutant: Option<&Mutant>) -> Plans {
     let mut sources = Sources::new();
     let mut found = 0;
     for (name, text) in boomfs_namenode::rules::FILES {
@@ -61,7 +61,11 @@ fn program_with(facts: &str, mutant: Option<&Mutant>) -> Planned {
     );
     sources.add("glue.olg", format!("{glue}\n{facts}"));
     match compile("glue.olg", &sources, &[], CompileOptions::default()) {
-        Ok((program, _)) => Planned::new(Arc::new(program)).unwrap(),
+        Ok((program, _)) => {
+            let plans = Plans::new(Arc::new(program)).unwrap();
+            assert_eq!(plans.runs_generated_rules(), mutant.is_none());
+            plans
+        }
         Err(errors) => panic!("{}", errors.render()),
     }
 }
@@ -109,7 +113,7 @@ struct Unsynced {
 
 /// A node and its disk.
 struct Peer {
-    node: Option<Node>,
+    node: Option<Lockstep>,
     /// Rows of local tables.
     stored: BTreeMap<RelId, BTreeSet<Row>>,
     /// Rows of replicated tables, as of a checkpoint.
@@ -156,7 +160,7 @@ enum Link {
 }
 
 struct Net {
-    planned: Planned,
+    planned: Plans,
     peers: Vec<Peer>,
     flying: Vec<InFlight>,
     /// Faulty links, by sender and receiver.
@@ -173,7 +177,7 @@ struct Net {
 }
 
 impl Net {
-    fn new(planned: &Planned, count: usize, rng: &mut Rng) -> Net {
+    fn new(planned: &Plans, count: usize, rng: &mut Rng) -> Net {
         let peers = (0..count).map(|_| Peer {
             node: None,
             stored: BTreeMap::new(),
@@ -224,7 +228,7 @@ impl Net {
         .iter()
         .map(|name| self.rel(name))
         .collect();
-        let mut node = Node::of(&self.planned, options).unwrap();
+        let mut node = Lockstep::of(&self.planned, options).unwrap();
         let peer = &mut self.peers[at];
         // Without a checkpoint the facts are the state that the log starts from.
         let fresh = peer.checkpoint.is_empty();
@@ -304,7 +308,7 @@ impl Net {
         assert_eq!(slot, self.applied(at) + 1, "slots are chosen in order");
         self.tell(at, "decided", &[Value::Int(slot), value]);
         let node = self.peers[at].node.as_ref();
-        if let Some(digest) = node.filter(|_| slot % 16 == 0).map(Node::digest) {
+        if let Some(digest) = node.filter(|_| slot % 16 == 0).map(|node| node.digest()) {
             let digest = Value::Int(digest.sum.cast_signed());
             self.tell(at, "state_digest", &[Value::Int(slot), digest]);
         }
@@ -673,7 +677,7 @@ fn idle_cluster_keeps_its_leader_and_writes_nothing() {
 }
 
 /// A random schedule of deliveries, losses, duplicates, crashes, restarts, syncs and clock steps, then recovery.
-fn any_schedule(programs: &[Planned; 2], seed: u64, case: u32) {
+fn any_schedule(programs: &[Plans; 2], seed: u64, case: u32) {
     let mut rng = Rng(seed.wrapping_mul(1_000_003) + u64::from(case));
     let (program, count) = of_case(programs, case);
     let mut net = Net::new(program, count, &mut rng);
@@ -717,7 +721,7 @@ fn converges(net: &mut Net, case: &str) {
 }
 
 /// The program of a case, and how many nodes run it.
-fn of_case(programs: &[Planned; 2], case: u32) -> (&Planned, usize) {
+fn of_case(programs: &[Plans; 2], case: u32) -> (&Plans, usize) {
     let few = case % 4 != 3;
     (&programs[usize::from(!few)], if few { 3 } else { 5 })
 }

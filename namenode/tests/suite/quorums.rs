@@ -2,35 +2,34 @@
 
 use super::paxos_mutants::Mutant;
 use super::{MS, Rng, addr, int, program_with, seed};
+use crate::lockstep::{Lockstep, Plans};
 use overlog::api::{Options, Time};
-use overlog::node::{Node, Planned};
 use overlog::{Row, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The members of slots 1 and 2, and those from slot 3 on. Node 6 is in neither set. Slot 2 adds a third set.
+/// The members of slots 1 and 2, and those from slot 3 on. Node 6 is in neither set.
 const OLD: &[i64] = &[1, 2, 3];
 const NEW: &[i64] = &[1, 3, 4, 5];
 const FACTS: &str = r#"
     membership(0, [1, 2, 3]); membership(3, [1, 3, 4, 5]); next_namenode(7);
     namenode(1, 1, "", @"n1"); namenode(2, 2, "", @"n2"); namenode(3, 3, "", @"n3");
     namenode(4, 4, "", @"n4"); namenode(5, 5, "", @"n5");
-    membership(70, [1, 7]) :- decided(2, _);
     table published(Until: int) keys() volatile;
     published(Until) :- lease_expiry(_, Until);"#;
 
 /// Node 1. Its messages are lost.
 struct Probe {
-    planned: Planned,
-    node: Node,
+    planned: Plans,
+    node: Lockstep,
     now: i64,
 }
 
 impl Probe {
-    fn start(planned: &Planned, bootstrap: bool) -> Probe {
+    fn start(planned: &Plans, bootstrap: bool) -> Probe {
         let mut probe = Probe {
             planned: planned.clone(),
-            node: Node::of(planned, Options::new(addr(0))).unwrap(),
+            node: Lockstep::of(planned, Options::new(addr(0))).unwrap(),
             now: 1_000 * MS,
         };
         probe.node.start(true, probe.time()).unwrap();
@@ -144,11 +143,16 @@ fn check_acks(probe: &mut Probe, rng: &mut Rng) {
     }
     // No follower of the new member set has acknowledged a heartbeat.
     probe.tell("decided", &[Value::Int(2), noop()]);
+    let membership = probe.planned.program().find("membership").unwrap();
+    let members = Value::list(vec![Value::Int(1), Value::Int(7)]);
+    probe
+        .node
+        .insert(membership, Row::new(&[Value::Int(70), members]));
     probe.tell("heartbeat_timer", &[Value::Int(probe.now)]);
     assert_eq!(probe.column("published"), [Value::Int(0)]);
 }
 
-fn check_quorums(planned: &Planned) {
+fn check_quorums(planned: &Plans) {
     for case in 0..12 {
         let mut rng = Rng(seed().wrapping_mul(3_000_017) + case);
         let mut probe = Probe::start(planned, false);

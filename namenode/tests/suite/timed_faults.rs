@@ -2,7 +2,7 @@
 //! restart, and links fail and heal.
 
 use super::{Link, MS, Net, Rng, of_case, program, seed};
-use overlog::node::Planned;
+use crate::lockstep::Plans;
 
 /// The delivery time of messages on a held link.
 const NEVER: i64 = i64::MAX / 2;
@@ -206,7 +206,7 @@ impl Net {
 }
 
 /// Two periods with different fault rates, then recovery.
-pub fn timed_schedule(programs: &[Planned; 2], case: u32) {
+pub fn timed_schedule(programs: &[Plans; 2], case: u32) {
     let mut rng = Rng(seed().wrapping_mul(1_000_033) + u64::from(case));
     let (program, count) = of_case(programs, case);
     let mut net = Net::new(program, count, &mut rng);
@@ -227,7 +227,7 @@ fn agreement_holds_under_timed_faults() {
 }
 
 /// Stops two of three overloaded nodes for ten seconds. Returns the time from their restart to an active leader, ms.
-fn outage(program: &Planned, case: u64) -> i64 {
+fn outage(program: &Plans, case: u64) -> i64 {
     let mut rng = Rng(case);
     let mut net = Net::new(program, 3, &mut rng);
     net.calm(2_000 * MS);
