@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// The limit of `ops/set_policy.olg`, in bytes.
+/// The limit of `ops/replication/set_policy.olg`, in bytes.
 const MAX_TEXT: usize = 32 << 10;
 
 #[derive(clap::Args, Debug)]

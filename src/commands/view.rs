@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The limit of `ops/create_view.olg`, in bytes.
+/// The limit of `ops/cluster/create_view.olg`, in bytes.
 const MAX_TEXT: usize = 32 << 10;
 const POLL: Duration = Duration::from_millis(100);
 const STATUS: &str = "? view_status(Name, State, Rows, Bytes, Budget, Message);";

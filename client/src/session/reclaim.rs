@@ -1,4 +1,4 @@
-//! Asks the NameNode to reopen an expired session (`namenode/rules/ops/reclaim_session.olg`).
+//! Asks the NameNode to reopen an expired session (`namenode/rules/ops/sessions/reclaim_session.olg`).
 
 use crate::error::{Error, unexpected};
 use crate::limits;

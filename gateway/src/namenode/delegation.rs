@@ -1,4 +1,4 @@
-//! Issuing, renewing and cancelling delegation tokens (`namenode/rules/ops/delegation_tokens.olg`).
+//! Issuing, renewing and cancelling delegation tokens (`namenode/rules/ops/hdfs/delegation_tokens.olg`).
 
 use super::call::Call;
 use crate::accounts::foreign_token;

@@ -99,7 +99,7 @@ impl BlockTokens {
         at.grant = Some(grant);
     }
 
-    /// The secrets of a credential for HDFS clients (`rules/ops/issue_credential.olg`).
+    /// The secrets of a credential for HDFS clients (`rules/ops/hdfs/issue_credential.olg`).
     fn secrets(&self, id: u64) -> CredentialSecrets {
         let derive = |purpose: &str| self.root.derive(format!("{purpose} {id}").as_bytes());
         CredentialSecrets {

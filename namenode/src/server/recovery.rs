@@ -1,6 +1,6 @@
 //! Builds the data directory of a new first NameNode from a backup, or from the directory of a surviving NameNode.
 //!
-//! The rules run offline here. `rules/ops/restore_metadata.olg` decides what a restore changes.
+//! The rules run offline here. `rules/ops/recovery/restore_metadata.olg` decides what a restore changes.
 
 use super::backup::Tables;
 use super::bootstrap::FIRST_SEGMENT;
