@@ -2,14 +2,16 @@
 
 use crate::test_env;
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::Up;
+use boomfs_tests::{Up, eventually};
 use std::time::Duration;
 
 const README: &str = include_str!("../../README.md");
 const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
 const PAXOS: &str = include_str!("../../docs/PAXOS.md");
 const SECURITY: &str = include_str!("../../docs/SECURITY.md");
+const TOUR: &str = include_str!("../../namenode/rules/README.md");
 const CI: &str = include_str!("../../.ci/run");
+const MINUTE: Duration = Duration::from_secs(60);
 
 /// The lines of the blocks of shell commands under a heading.
 fn commands<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
@@ -91,4 +93,30 @@ fn documented_queries_return_results() -> Result<()> {
     ensure!(of("per_directory(")?.contains("count<N>"));
     ensure!(of("per_node(")?.lines().count() >= 6);
     up.stop()
+}
+
+#[test]
+fn queries_in_the_tour_of_the_rules_have_rows() -> Result<()> {
+    let env = test_env()?;
+    let mut up = env.start(&["up", "--trace", "--no-http"])?;
+    up.ready(MINUTE)?;
+    let headings = TOUR.lines().filter(|line| line.starts_with("## "));
+    let lines = Vec::from_iter(headings.flat_map(|heading| commands(TOUR, heading)));
+    ensure!(lines.len() >= 10, "{lines:?}");
+    for line in lines {
+        let run = |more| {
+            env.script(&format!(
+                "boomfs() {{ \"$BOOMFS\" \"$@\"; }}; {line} {more}"
+            ))?
+            .ok()
+        };
+        match query(line) {
+            None => _ = run("").context(line)?,
+            Some(_) => eventually(MINUTE, line, || {
+                ensure!(!run("--json")?.is_empty(), "no rows");
+                Ok(())
+            })?,
+        }
+    }
+    up.stop(MINUTE)
 }

@@ -2,8 +2,9 @@
 
 use boomfs_namenode::rules::FILES;
 
+const TOUR: &str = include_str!("../../rules/README.md");
 const PAGES: &[(&str, &str)] = &[
-    ("ARCHITECTURE.md", include_str!("../../../ARCHITECTURE.md")),
+    ("namenode/rules/README.md", TOUR),
     ("docs/PAXOS.md", include_str!("../../../docs/PAXOS.md")),
 ];
 
@@ -34,6 +35,27 @@ fn documented_rules_exist_in_the_named_files() {
                 assert!(
                     rules.iter().any(|text| text.contains(&rule)),
                     "{page}: no rule {name} in {files:?}"
+                );
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 80, "{checked}");
+}
+
+/// In an excerpt, a comment names the file of the statements that follow.
+#[test]
+fn excerpts_of_the_tour_equal_the_rule_files() {
+    let mut checked = 0;
+    for block in TOUR.split("```overlog").skip(1) {
+        let (block, _) = block.split_once("\n```").unwrap();
+        for excerpt in block.strip_prefix("\n// ").unwrap().split("\n// ") {
+            let (file, statements) = excerpt.split_once('\n').unwrap();
+            let (_, text) = FILES.iter().find(|(name, _)| *name == file).expect(file);
+            for statement in statements.split_inclusive(";\n") {
+                assert!(
+                    text.contains(&format!("\n{statement}")),
+                    "{file} lacks:\n{statement}"
                 );
                 checked += 1;
             }
