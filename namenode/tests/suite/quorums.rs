@@ -115,6 +115,8 @@ fn check_votes(probe: &mut Probe, rng: &mut Rng) {
         let open = slots.iter().filter(|s| !is_majority(&s.2, s.1));
         let open: Vec<Value> = open.map(|s| Value::Int(s.0)).collect();
         assert_eq!(probe.column("open"), open, "{slots:?}");
+        let waiting = (open == [Value::Int(2)]).then_some(Value::Int(3));
+        assert_eq!(probe.column("agreed"), waiting.as_slice(), "{slots:?}");
     }
 }
 
