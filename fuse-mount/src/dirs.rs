@@ -3,6 +3,9 @@
 //! The offset is 0 at the start, 1 after `.`, 2 after `..`, and 2 + c after the entry with NameNode cookie c. Cookies
 //! are stable, so an entry that exists throughout a listing appears exactly once. Entries created after the listing
 //! started are omitted, so it ends even if the reader keeps adding files.
+//!
+//! A directory that is listed repeatedly is kept, and revalidated with one request per listing. The kernel's directory
+//! cache is not used, because `rewinddir` would not revalidate it.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"

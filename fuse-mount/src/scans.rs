@@ -1,4 +1,9 @@
 //! Detects programs that read the files of directories in listing order, as `grep -r`, `tar` and `cp -r` do.
+//!
+//! A file of up to 128 KiB is read while its open is checked. If a program reads files in listing order, up to 16 more,
+//! or 2 MiB, are read ahead. While it reads them to their end, this includes files of up to 1 MiB. Prefetched contents
+//! are used only if the open finds the version that the file had before they were read
+//! (`client/src/files/prefetch.rs`).
 
 use crate::hash::HashMap;
 use boomfs_client::{Entry, Ino, Kind};

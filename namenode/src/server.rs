@@ -7,6 +7,14 @@
 //!
 //! The engine loop and the connections share one thread, so a request wakes no other thread unless it must be logged.
 //! TLS handshakes and the writing of checkpoints run on a background thread.
+//!
+//! Waking a thread costs about as much as a run of the rules, so:
+//!
+//! - The thread that syncs the log sends the votes itself.
+//! - The leader sends a proposal before it wakes its own log's thread. Its own vote causes no run until a follower has
+//!   replied, because it cannot be a majority alone (`inbox.rs`). A vote for an applied slot causes none either.
+//! - A follower votes at once, but applies committed slots in groups, up to 20 ms later. Any run that logs nothing,
+//!   such as that of a heartbeat or of a promise received, ends the delay.
 
 mod accept;
 mod access;

@@ -1,4 +1,7 @@
 //! Follows the tables of one partition, without the rows of its placeholders.
+//!
+//! The leader passes on the engine's log of changed rows without decoding them. Followers would spare the leaders this
+//! small cost, but apply slots later and can fall behind unnoticed.
 
 use crate::compile::Table;
 use crate::workers::Changes;

@@ -1,5 +1,9 @@
 //! Keeps the workers' tables equal to those of the partitions. Each timestamp has whole log slots, so a rename is never
 //! half visible.
+//!
+//! Rows are spread over the workers by hash, and stored with the number of their partition. After a failover, the
+//! workers retract that partition's rows and insert its new snapshot at one timestamp, so only differences reach the
+//! views. Timestamps are milliseconds. Changes that arrive while the workers process one timestamp share the next.
 
 use crate::compile::Table;
 use crate::feed::{Event, Feed, FeedEvent};

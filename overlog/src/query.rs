@@ -4,6 +4,15 @@
 //! `Node::advance`, so the node can keep running in between. Its rules are rewritten (`rewrite`), ordered by cost
 //! (`planner`, `access`) and executed as nested loops (`runner`). A subscription then follows the changes of the same
 //! arrangements with delta joins (`delta`, `maintain`).
+//!
+//! The planner inlines single-rule views, propagates constants, and orders joins by cost, using counts and samples of
+//! the arrangements. Other views are evaluated for the values that a join requests, semi-naively if they are recursive.
+//! Bad estimates are corrected at run time: repeated scans build a temporary index, and a view that is requested for
+//! many values is evaluated in full.
+//!
+//! Subscriptions use delta joins because a new dataflow would load all its input in one step and store every path. A
+//! run only appends its changes to a log. An update joins them with the previous and current snapshots. Aggregates keep
+//! totals, recursive views delete and rederive, and other views count derivations.
 
 mod access;
 mod adapters;

@@ -1,4 +1,10 @@
 //! Which partitions have the rows of each relation.
+//!
+//! The client divides each rule into *fragments*: atoms that are joined on an inode, a block or a path, and therefore
+//! have their rows in one partition. Fragments exclude placeholders. A directory entry at a boundary is a separate case
+//! of the rule, restricted to those few directories. Each partition gets its fragments as one ordinary query or
+//! subscription, whose rows become tables of an Overlog node in the client. That node runs the remaining rules with the
+//! same executor.
 
 use overlog::ir::{Program, RelId};
 use overlog::plan::graph::reads;

@@ -2,6 +2,14 @@
 //!
 //! **Invariant:** an operation that needs the lease holds its writer's gate shared, and a writer finishes with the gate
 //! held exclusively. A writer therefore serves at least the write that created it, and no write reaches a finished one.
+//!
+//! The commands of a background close wait up to 20 ms for a batch. A call that has to wait for such a close ends that
+//! delay. Under a delegation, a change of attributes other than the size does not wait for the close at all.
+//!
+//! If a mount's previous new file got data, its next `Create` also allocates the first block, which saves a Paxos
+//! round. Releasing the lease frees that block if it is still empty (`namenode/rules/ops/namespace/create.olg`). In a
+//! delegated directory, the first write adds that request to the queued `Create`. A batch therefore leaves its last
+//! unwritten files for the next one; otherwise their `close` would wait for two rounds.
 
 use crate::blocks::pool::Pool;
 use crate::describe::Subject;

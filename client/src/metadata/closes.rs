@@ -6,6 +6,10 @@
 //! **Invariant:** a pending close needs nothing that waits for a later barrier. Its file was created earlier, its
 //! commands overtake the barrier and need no window permit, and a file that was created behind a barrier holds no
 //! connection budget while it waits for a command.
+//!
+//! A later `Create` does not overtake a barrier, because a crash must leave a prefix of the operations. Its first block
+//! is allocated ahead of it in an unnamed inode, so that the files are still stored in parallel
+//! (`namenode/rules/ops/writing/prepare_file.olg`).
 
 use crate::hash::HashMap;
 use crate::limits;

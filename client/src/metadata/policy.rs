@@ -1,4 +1,8 @@
 //! Decides when delegations of existing directories are worth requesting. No I/O.
+//!
+//! With `delegate=all`, a mount requests directories during a burst of changes, and their subdirectories ahead of a
+//! tree walk. A command grants the delegation, and the mount then reads the entries in pages; the first pages of up to
+//! 32 directories that were requested ahead share one round trip.
 
 use crate::limits;
 use crate::retry::nanos;

@@ -1,4 +1,8 @@
 //! Asks the NameNode to reopen an expired session (`namenode/rules/ops/sessions/reclaim_session.olg`).
+//!
+//! The command runs in a temporary session. The client gets its cached replies back, and sends the commands that had
+//! not run under new numbers. It then flushes and releases all write leases, because replicas may have been copied or
+//! fenced meanwhile.
 
 use crate::error::{Error, unexpected};
 use crate::limits;

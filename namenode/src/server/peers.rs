@@ -1,6 +1,9 @@
 //! Outgoing links to the other NameNodes: one connection to each, used in one direction.
 //!
 //! Messages that cannot be sent promptly are dropped. The Paxos rules retransmit as needed.
+//!
+//! A connection that stalls for half a second is reopened; otherwise TCP's exponential backoff would delay elections
+//! after a partition heals.
 
 use super::inbox::{self, Rows};
 use crate::codec::errno;

@@ -1,4 +1,9 @@
 //! Point lookups and ordered range scans on snapshots of arrangements, outside any dataflow.
+//!
+//! A point lookup checks the write buffer, and then each batch by key hash. The hashes take 5 bytes per key and are
+//! built incrementally as batches are created and merged, so no lookup waits for them. Kept views have no hashes, and a
+//! secondary index has them only if a kept view joins on it or the table declares it with `index(..)`. A scan merges
+//! the batches and the buffer in order.
 
 use crate::engine::search::{gallop, partition};
 use crate::engine::spine::{Batch, Diff, RowTrace, Tick, hash};

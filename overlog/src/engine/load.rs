@@ -1,4 +1,6 @@
 //! Bulk loading: a stored table becomes one batch per arrangement, without passing through the write buffers.
+//!
+//! Tables that kept views read are loaded 200,000 rows at a time, which bounds the memory of the dataflows.
 
 use crate::api::{RunError, check_input};
 use crate::engine::row_log::RowLog;

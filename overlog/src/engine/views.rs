@@ -1,5 +1,13 @@
 //! Kept views as dataflows: joins, anti-joins, aggregates and recursion are differential
 //! dataflow's own operators on the arrangements of what a view reads.
+//!
+//! A dataflow's memory, and its time for large changes, go mostly to its own arrangements, so it builds few of them.
+//! The first join of a rule uses existing arrangements on both sides if their keys match. A later join arranges the
+//! intermediate result, with only the variables that are still needed. Atoms are joined in the order in which they are
+//! written. A negation is a join in which the rows that have a partner cancel.
+//!
+//! A change steps only the dataflows downstream of it. All inputs of a view advance together, because one lagging
+//! frontier would stall its joins.
 
 mod aggregate;
 mod batches;

@@ -1,4 +1,10 @@
 //! The write buffer of an arrangement.
+//!
+//! Changes first go to a write buffer, which is hashed by key, and sorted only for scans of a range of keys or of a key
+//! with many changes. The buffer becomes an immutable batch of the arrangement when it holds 1,536 rows and about three
+//! ticks of changes, or when a view needs it. Larger batches would need less merging in total, but each would pause the
+//! engine for longer. Building a batch per tick, or feeding each table through a dataflow operator, would each cost a
+//! third as much as a whole file creation.
 
 use crate::engine::gaps::Gaps;
 use crate::engine::spine::{Diff, hash};

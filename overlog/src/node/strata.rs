@@ -1,4 +1,7 @@
 //! Runs a tick's event rules stratum by stratum, as dataflows.
+//!
+//! Only the rules whose events are present run, each from its event with the fewest rows. A `least<N, ..>` stops after
+//! `N` rows if an index supplies them in order and no term in its braces can fail. Pages of a directory depend on this.
 
 use super::Node;
 use super::output::{Pending, TickOutput, rule_names};

@@ -1,4 +1,9 @@
 //! One tick: evaluates the event rules stratum by stratum against unchanged tables, then applies the changes.
+//!
+//! A run that exceeds the row limit has no effect, so replicas must agree on it. The dataflow engine's count is
+//! independent of the order of rows, provided that no rule joins two events of its own stratum, which a test checks for
+//! the NameNode. Compiled rules count differently, so the dataflow engine gives them a second attempt at a tick that
+//! exceeds the limit. Under either engine, a tick thus fails only if both counts exceed it.
 
 use super::Node;
 use super::output::{Capture, Pending, TickOutput};

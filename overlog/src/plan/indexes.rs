@@ -1,5 +1,8 @@
 //! Index selection. A column order serves lookups on any of its prefixes, so all access patterns are collected first
 //! and then covered with few orders.
+//!
+//! A secondary index omits the columns that no rule reads from it, if these are at least half of its width, in which a
+//! list counts as eight columns; an atom that needs them uses another index.
 
 use crate::ir::{Arg, Atom, Program, RelId, RelKind, Relation, Type};
 use std::collections::{BTreeMap, BTreeSet};
