@@ -7,6 +7,13 @@
 //!
 //! **Invariant:** the only excuse for unreadable synced data is a fault that destroyed its last replica (`disks.rs`).
 //! Nothing excuses wrong or outdated data.
+//!
+//! | To add | Change |
+//! |---|---|
+//! | An operation of clients | The table in `workload.rs`. Record the change in the model before the call, and again when it is acknowledged. |
+//! | An operation of the administrator | The table in `admin.rs` |
+//! | A fault | The table in `faults.rs`. A fault that destroys replicas must mark the affected files as `disks.rs` does. |
+//! | A new kind of call or control over a machine | The traits in `testbed.rs`, and their implementations in `processes.rs`, `fuse.rs` and `tests/simulation/everything/` |
 
 mod admin;
 mod audit;
