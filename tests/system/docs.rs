@@ -1,6 +1,6 @@
 //! Runs the examples in the README and the manual.
 
-use crate::test_env;
+use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Up, eventually};
 use std::time::Duration;
@@ -10,8 +10,8 @@ const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
 const PAXOS: &str = include_str!("../../docs/PAXOS.md");
 const SECURITY: &str = include_str!("../../docs/SECURITY.md");
 const TOUR: &str = include_str!("../../namenode/rules/README.md");
+const TUTORIAL: &str = include_str!("../../docs/TUTORIAL.md");
 const CI: &str = include_str!("../../.ci/run");
-const MINUTE: Duration = Duration::from_secs(60);
 
 /// The lines of the blocks of shell commands under a heading.
 fn commands<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
@@ -27,6 +27,13 @@ fn commands<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
         shell && !fence
     });
     inside.collect()
+}
+
+fn all_commands(page: &str) -> Vec<&str> {
+    let headings = page.lines().filter(|line| line.starts_with("## "));
+    headings
+        .flat_map(|heading| commands(page, heading))
+        .collect()
 }
 
 /// The query of a line `boomfs query '..'`, and whether it is watched.
@@ -97,11 +104,12 @@ fn documented_queries_return_results() -> Result<()> {
 
 #[test]
 fn queries_in_the_tour_of_the_rules_have_rows() -> Result<()> {
+    require_fuse!();
     let env = test_env()?;
-    let mut up = env.start(&["up", "--trace", "--no-http"])?;
+    env.mountpoint("mnt")?;
+    let mut up = env.start(&["up", "--trace", "--mount", "mnt"])?;
     up.ready(MINUTE)?;
-    let headings = TOUR.lines().filter(|line| line.starts_with("## "));
-    let lines = Vec::from_iter(headings.flat_map(|heading| commands(TOUR, heading)));
+    let lines = all_commands(TOUR);
     ensure!(lines.len() >= 10, "{lines:?}");
     for line in lines {
         let run = |more| {
@@ -119,4 +127,21 @@ fn queries_in_the_tour_of_the_rules_have_rows() -> Result<()> {
         }
     }
     up.stop(MINUTE)
+}
+
+#[test]
+fn the_tutorial_survives_its_failover() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    std::fs::write(
+        env.path("tutorial"),
+        format!("ip link set lo up\n{}", all_commands(TUTORIAL).join("\n")),
+    )?;
+    // The namespaces contain its ports, its processes and its mount.
+    let script = r#"PATH=$(dirname "$BOOMFS"):$PATH exec unshare --net --pid --mount-proc --kill-child bash -e tutorial"#;
+    let output = env.script(script)?.ok()?;
+    for expected in ["/logs/big ┆ 3388895", "/logs/small ┆ ", "nothing was lost"] {
+        ensure!(output.contains(expected), "no {expected} in {output}");
+    }
+    Ok(())
 }
