@@ -375,7 +375,7 @@ fn pass(bytes: &[u8], depth: usize) -> Option<&[u8]> {
     }
 }
 
-fn unpack_text(body: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn unpack_text(body: &[u8]) -> Cow<'_, [u8]> {
     let body = body.get(..body.len().saturating_sub(2)).unwrap_or_default();
     if find_zero(body).is_none() {
         return body.into();

@@ -17,9 +17,6 @@ use std::sync::{Arc, LazyLock};
 
 static SHIPPED: LazyLock<Program> = LazyLock::new(|| rules::program().unwrap());
 
-/// Generated code leaves the size of a string with a NUL byte to the interpreter.
-const MAY_FALL_BACK: &[&str] = &["path_rejects_overlong_name", "setxattr_rejects_large_value"];
-
 /// The generated rules, without those that are marked.
 struct Without(Vec<bool>);
 
@@ -179,10 +176,8 @@ impl Lockstep {
             (&output.errors, &output.conflicts),
             (&expected.errors, &expected.conflicts)
         );
-        let mut fallbacks = shipped.given_up();
-        fallbacks.retain(|rule, _| !MAY_FALL_BACK.contains(rule));
         assert_eq!(
-            fallbacks,
+            shipped.given_up(),
             BTreeMap::new(),
             "generated rules fell back to the interpreter"
         );

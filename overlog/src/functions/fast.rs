@@ -3,6 +3,7 @@
 
 use crate::packed;
 use crate::value::{MAX_BYTES, MAX_ITEMS};
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// An intermediate result.
@@ -45,11 +46,9 @@ fn list<'e>(value: &'e Ev<'_>) -> Option<&'e [u8]> {
     value.packed().filter(|b| packed::is_list(b))
 }
 
-/// The contents of a packed string that needs no unescaping.
-fn plain(value: &[u8]) -> Option<&[u8]> {
-    let (&tag, rest) = value.split_first()?;
-    let text = rest.get(..rest.len().checked_sub(2)?)?;
-    (tag == packed::STR && !text.contains(&0)).then_some(text)
+/// The contents of a packed string.
+fn text(value: &[u8]) -> Option<Cow<'_, [u8]>> {
+    value.strip_prefix(&[packed::STR]).map(packed::unpack_text)
 }
 
 /// Whether a list contains an element, or a string contains a substring.
@@ -57,17 +56,15 @@ pub fn has(whole: &[u8], part: &[u8]) -> Option<bool> {
     if packed::is_list(whole) {
         return Some(packed::list_items(whole).any(|item| item == part));
     }
-    let (text, part) = (plain(whole)?, part.strip_prefix(&[packed::STR])?);
-    let part = part.get(..part.len().checked_sub(2)?)?;
-    // `part` needs no unescaping: `text` has no zero byte, so an escaped zero cannot match.
-    (!part.is_empty()).then(|| text.windows(part.len()).any(|window| window == part))
+    let (whole, part) = (text(whole)?, text(part)?);
+    Some(part.is_empty() || whole.windows(part.len()).any(|window| *window == *part))
 }
 
 /// The length of a list in elements, or of a string in bytes.
 pub fn length(value: &[u8]) -> Option<i64> {
     let length = match packed::is_list(value) {
         true => packed::list_items(value).count(),
-        false => plain(value)?.len(),
+        false => text(value)?.len(),
     };
     i64::try_from(length).ok()
 }
@@ -112,10 +109,10 @@ fn ends_with<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
 }
 
 fn strings<'a>(args: &[Ev<'a>], test: fn(&[u8], &[u8]) -> bool) -> Option<Ev<'a>> {
-    let [text, part] = args else { return None };
+    let [whole, part] = args else { return None };
     Some(Ev::Bool(test(
-        plain(text.packed()?)?,
-        plain(part.packed()?)?,
+        &text(whole.packed()?)?,
+        &text(part.packed()?)?,
     )))
 }
 

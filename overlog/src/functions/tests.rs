@@ -263,6 +263,7 @@ fn fast_paths_match_general_implementations() {
         Value::float(1.0),
         Value::str(""),
         Value::str("a\0b"),
+        Value::str("\0"),
         Value::bytes(b"ab"),
         list(&[]),
         list(&[int(2)]),
