@@ -5,6 +5,16 @@
 //!
 //! **Invariant:** the chunks that an overlay inherits never change. A replica whose file is a base therefore becomes an
 //! overlay itself before it is written.
+//!
+//! - **Cloning.** The new replica links the bases of its source, and also the source's file if that has more than 32
+//!   chunks. Otherwise it copies those chunks. Beyond 16 bases, it copies what the least used one supplies. A partial
+//!   last chunk, and data that has the checksum of zeros, are always copied.
+//! - **Changes.** A replica whose file is a base becomes an overlay of that file before it is written or truncated.
+//! - **Space.** Once a base is no replica's own file, holes are punched over the chunks that no overlay needs, and
+//!   links that supply nothing go to the trash. After a deletion, the punching waits up to 10 minutes unless space is
+//!   low. A replica returns from the trash as a whole copy.
+//! - **Recovery.** A link without a replica goes to the trash. A base that is shorter than its name says marks its
+//!   overlays corrupt.
 
 use super::layout::{Layout, LinkName, chunks_of};
 use super::sparse::Holes;

@@ -1,4 +1,16 @@
 //! When a journal checkpoint is due, and which journals it removes.
+//!
+//! The DataNode checkpoints the journal when it exceeds 64 MiB (in format 2, also when 16 MiB of its data is only in
+//! memory), is older than a minute or has been idle for 5 s, and at a clean shutdown:
+//!
+//! 1. It starts a new journal file.
+//! 2. It packs the small replicas that exist only in the older files.
+//! 3. For each other replica in those files, it journals a record from which the header can be rebuilt, then writes the
+//!    chunks and header in place.
+//! 4. It syncs the replica files, then their directories.
+//! 5. It appends and syncs the marks of all packed replicas that have changed state.
+//! 6. It updates and syncs the file index.
+//! 7. It removes the older journal files.
 
 use boomfs_wire::BlockId;
 use std::collections::BTreeSet;

@@ -3,6 +3,12 @@
 //!
 //! A checkpoint starts a new journal file, applies and syncs the records of the old one, and then removes it. Records
 //! are identified by a log sequence number (LSN).
+//!
+//! Concurrent sync requests share one journal sync. A replica with up to 16 unsynced chunks is synced by copying them
+//! to the journal; with more, its own file is synced.
+//!
+//! A small replica that arrives in one message is stored only in the journal until the next checkpoint. If it is
+//! deleted before then, it leaves nothing in the trash.
 
 mod record;
 

@@ -5,6 +5,39 @@
 //!
 //! Startup verifies and syncs only replicas that have an unexpected length or need repair. The others get their
 //! journaled chunks without a sync, and the journals are kept until the first checkpoint.
+//!
+//! - A journal file that is all zeros or has an incomplete header: its creation was interrupted; it counts as empty.
+//! - An unreadable record that no later record confirms as durable: end of the journal.
+//! - An unreadable record that a later record confirms as durable: corruption; startup fails and reports the file and
+//!   offset.
+//! - A journal file that ends before the last record named in the next file's header: corruption, as above.
+//! - The file of a deleted block: moved to the trash, or to the quarantine if corrupt.
+//! - A packed replica whose block has a file, or images of its whole synced length: the record is outdated and dies.
+//! - Two packed replicas of a block: a compaction was interrupted. The higher generation and length wins, and otherwise
+//!   the earlier record.
+//! - A block with no file, whose images do not cover its synced length: its packed replica is current. Without one, the
+//!   file was removed externally and the replica is dropped.
+//! - A small block with no file, whose images cover it: in format 2, it is served from memory until the next
+//!   checkpoint.
+//! - A segment without a usable index: it is scanned. If a header is unreadable, that record is not served, and the
+//!   segment is quarantined when it is compacted.
+//! - A segment that is shorter than its index says: the replicas beyond its end are marked corrupt. The others are
+//!   copied, and the segment is quarantined.
+//! - A replica that ends at its synced length: accepted. The journal's images are written in place, and the journal
+//!   files stay until the next checkpoint.
+//! - A replica longer than its synced length: the extra data is kept and synced as far as its checksums match; the rest
+//!   is truncated.
+//! - A chunk that extends past the synced length: it may have grown in place after the sync, so it ends where its
+//!   checksum matches.
+//! - A replica shorter than its synced length, or a longer one whose checksum fails at that length: marked corrupt.
+//! - A replica file that is empty or has an all-zero header, and appears in no journal: it was never synced and is
+//!   moved to the trash.
+//! - A replica file with any other unreadable header: left in place and not served, unless the file index covers it.
+//!   The scrub then rewrites the header.
+//!
+//! If the disk is too full for a new journal file, the DataNode zeroes the torn tail of the newest one and appends to
+//! it without skipping record numbers. Chunks that cannot be written in place are served from memory until a checkpoint
+//! succeeds. `identity` and `ballot` each fit in one sector and are overwritten in place on a full disk.
 
 mod deferred;
 mod packed;

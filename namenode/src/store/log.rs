@@ -1,6 +1,13 @@
 //! The log writer. It writes all pending entries as one record and syncs once (group commit).
 //!
 //! A full-size spare segment is preallocated, so a full disk is detected while one segment of space is still left.
+//!
+//! To switch segments, the NameNode syncs the first group in the spare, renames the spare, and syncs a *sealed* mark in
+//! the old segment. Only then does it send messages that depend on that group.
+//!
+//! Before it sends any message, a starting NameNode rewrites and syncs the last group and everything after it. That
+//! data may exist only in the page cache, either because the process was killed before its sync or because a failed
+//! sync left the pages marked clean.
 
 use super::error::StoreError;
 use super::layout::{SharedDir, preallocate};

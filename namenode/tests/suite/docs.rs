@@ -5,7 +5,10 @@ use boomfs_namenode::rules::FILES;
 const TOUR: &str = include_str!("../../rules/README.md");
 const PAGES: &[(&str, &str)] = &[
     ("namenode/rules/README.md", TOUR),
-    ("docs/PAXOS.md", include_str!("../../../docs/PAXOS.md")),
+    (
+        "namenode/rules/paxos/README.md",
+        include_str!("../../rules/paxos/README.md"),
+    ),
 ];
 
 /// What stands in backquotes.
