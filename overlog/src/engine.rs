@@ -25,6 +25,7 @@ pub mod state;
 pub mod statistics;
 pub mod tables;
 pub mod views;
+pub mod watch;
 pub mod write_buffer;
 
 pub use {dataflows as flows, interpreter as machine, write_buffer as recent};

@@ -27,6 +27,7 @@ mod suite {
     mod planner;
     mod properties;
     mod provenance;
+    mod released;
     mod rollups;
     mod rules;
     mod shrink;

@@ -57,6 +57,7 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
 
     /// Moves the rows out.
     #[inline]
+    #[deprecated(note = "generate the rules again")]
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
     }
@@ -186,6 +187,7 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
 
     /// The indexes of the rows with a key.
     #[inline]
+    #[deprecated(note = "generate the rules again")]
     pub fn of(&self, key: K, hasher: &DefaultHashBuilder) -> impl Iterator<Item = u32> {
         let places = self.0.as_deref();
         let mut at = places.map_or(NONE, |places| places.first(&key, hasher));

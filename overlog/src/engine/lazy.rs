@@ -3,15 +3,20 @@
 //! A goal is a view with values for some columns. A recursive call of an active goal gets its answers so far. The
 //! outermost goal of a cycle repeats until it reaches a fixpoint.
 
-use crate::engine::agg::{Acc, Arguments};
+mod answers;
+mod released;
+
+pub use answers::HeadPlan;
+#[allow(deprecated)]
+pub use released::{Ahead, HeadRows};
+
 use crate::engine::interpreter::{Machine, Stop, UNBOUND, World};
-use crate::engine::tables::{check_row, columns_of};
+use crate::engine::tables::columns_of;
 use crate::engine::views::merge_rows;
-use crate::eval::eval_into;
-use crate::functions::{EvalError, Function};
-use crate::ir::{Action, Aggregate, HeadArg, Program, RelId, Relation, Rule, VarId};
+use crate::ir::{Action, Program, RelId, Relation, Rule, VarId};
 use crate::packed::{self, Row};
 use crate::plan::{self, Body};
+use answers::Answers;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -105,110 +110,6 @@ struct RulePlan {
     head: HeadPlan,
     /// The variables that bound columns supply, with those columns.
     given: Vec<(VarId, usize)>,
-}
-
-/// The projection and aggregates of a head.
-struct HeadPlan {
-    columns: Vec<HeadArg>,
-    aggs: Vec<Aggregate>,
-}
-
-impl HeadPlan {
-    fn new(rule: &Rule) -> HeadPlan {
-        let aggs = rule.head.args.iter().filter_map(|a| match a {
-            HeadArg::Agg(agg) => Some(agg.clone()),
-            _ => None,
-        });
-        HeadPlan {
-            columns: rule.head.args.clone(),
-            aggs: aggs.collect(),
-        }
-    }
-}
-
-/// Accumulates the rows of a head.
-#[derive(Default)]
-struct HeadRows {
-    /// Complete rows, with duplicates.
-    rows: Vec<Row>,
-    /// The number of rows after duplicates were last removed.
-    distinct: usize,
-    /// A buffer for the columns that are not aggregates.
-    group: Vec<u8>,
-    groups: BTreeMap<Vec<u8>, Vec<Acc>>,
-    args: Arguments,
-    /// The first failure in the current rule.
-    error: Option<String>,
-}
-
-impl HeadRows {
-    /// Adds a binding.
-    fn add(
-        &mut self,
-        (head, relation): (&HeadPlan, &Relation),
-        machine: &Machine,
-        functions: &[Function],
-    ) -> Result<(), EvalError> {
-        self.group.clear();
-        for arg in &head.columns {
-            if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                eval_into(e, machine.slots(), functions, &mut self.group)?;
-            }
-        }
-        if head.aggs.is_empty() {
-            check_row(relation, &self.group).map_err(EvalError)?;
-            self.rows.push(Row::from_bytes(self.group.clone()));
-            if self.rows.len() > 2 * self.distinct + 64 {
-                self.remove_duplicates();
-            }
-            return Ok(());
-        }
-        let args = &mut self.args;
-        args.fill(head.aggs.iter(), machine.slots(), functions)?;
-        let new = || head.aggs.iter().map(Acc::new).collect();
-        let accs = self.groups.entry(self.group.clone()).or_insert_with(new);
-        for (acc, (args, split)) in accs.iter_mut().zip(args.iter()) {
-            acc.add(args, split);
-        }
-        Ok(())
-    }
-
-    /// Remembers the first error.
-    fn note<T>(&mut self, outcome: Result<T, String>) -> Option<T> {
-        outcome
-            .map_err(|error| _ = self.error.get_or_insert(error))
-            .ok()
-    }
-
-    fn remove_duplicates(&mut self) {
-        self.rows.sort_unstable();
-        self.rows.dedup();
-        self.distinct = self.rows.len();
-    }
-
-    /// Turns each group into a row.
-    fn finish(&mut self, head: &HeadPlan, relation: &Relation) {
-        for (group, accs) in std::mem::take(&mut self.groups) {
-            let results: Result<Option<Vec<Vec<u8>>>, _> =
-                accs.into_iter().map(Acc::finish).collect();
-            if let Some(Some(results)) = self.note(results.map_err(|error| error.0)) {
-                let mut plain = columns_of(&group).into_iter();
-                let mut aggregated = results.iter().map(Vec::as_slice);
-                let mut out = Vec::new();
-                for arg in &head.columns {
-                    let value = if matches!(arg, HeadArg::Agg(_)) {
-                        aggregated.next()
-                    } else {
-                        plain.next()
-                    };
-                    out.extend_from_slice(value.unwrap_or_default());
-                }
-                if self.note(check_row(relation, &out)).is_some() {
-                    self.rows.push(Row::from_bytes(out));
-                }
-            }
-        }
-    }
 }
 
 /// The rows of a view that match a pattern.
@@ -336,10 +237,10 @@ fn round<W: World>(
     let (rel, pattern) = key;
     let relation = program.relation(rel);
     let plan = plan_for(world, program, views, key)?;
-    let mut found = HeadRows {
+    let mut found = Answers {
         rows: plan.facts.clone(),
         group: Vec::with_capacity(ROW_CAPACITY),
-        ..HeadRows::default()
+        ..Answers::default()
     };
     let mut machine = views.inner.borrow_mut().machines.pop().unwrap_or_default();
     let mut rules = plan.rules.iter();
@@ -385,7 +286,7 @@ fn derive<W: World>(
     machine: &mut Machine,
     (plan, relation): (&RulePlan, &Relation),
     pattern: &[u8],
-    found: &mut HeadRows,
+    found: &mut Answers,
 ) -> Result<(), Stop> {
     machine.prepare(plan.slots);
     let mut given = plan.given.iter().peekable();
@@ -395,11 +296,11 @@ fn derive<W: World>(
         }
     }
     machine.run(world, &plan.body, &mut |m| {
-        let added = found.add((&plan.head, relation), m, world.functions());
+        let added = found.add((&plan.head, Some(relation)), m, world.functions());
         found.note(added.map_err(|error| error.0));
         Ok(true)
     })?;
-    found.finish(&plan.head, relation);
+    found.finish(&plan.head, Some(relation));
     Ok(())
 }
 
