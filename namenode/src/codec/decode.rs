@@ -134,8 +134,8 @@ impl<'de> Deserializer<'de> for Decoder<'_, '_> {
             return self.1.expected("another field");
         } else if !self.is_scalar() {
             return self.elements(0, visitor);
-        } else if let Some(int) = packed::unpack_int(self.1.rest) {
-            self.1.take();
+        } else if let Some((int, rest)) = packed::split_int(self.1.rest) {
+            self.1.rest = rest;
             return visitor.visit_i64(int);
         } else if let Some(bytes) = self.bytes() {
             return visitor.visit_byte_buf(bytes);

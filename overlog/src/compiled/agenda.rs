@@ -50,6 +50,7 @@ impl<const WORDS: usize, const RELATIONS: usize> Agenda<WORDS, RELATIONS> {
     }
 
     /// Records that a condition of these stages is met.
+    #[inline]
     pub fn meet(&mut self, stages: &Stages) {
         for (at, bits) in stages {
             let words = self.met.get_mut(*at).into_iter().flatten();

@@ -169,6 +169,7 @@ pub fn parts<const N: usize>(list: B<'_>) -> Parts<'_, N> {
 
 impl<'t, const N: usize> Parts<'t, N> {
     #[inline]
+    #[deprecated(note = "generate the rules again")]
     pub fn nth(&self, at: usize) -> Option<B<'t>> {
         self.first.get(at).copied().filter(|item| !item.is_empty())
     }
@@ -227,7 +228,13 @@ impl<'t> Writer<'t> {
 
     #[inline(never)]
     pub fn pack(&mut self, value: impl Pack) {
-        value.pack(|bytes| self.put(bytes));
+        let Some(int) = value.int() else {
+            return value.pack(|bytes| self.put(bytes));
+        };
+        let (bytes, len) = packed::int_bytes(int);
+        let end = self.0.len() + len;
+        self.0.extend_from_slice_copy(&bytes);
+        self.0.truncate(end);
     }
 
     pub fn begin_list(&mut self) {
@@ -261,9 +268,20 @@ impl<'t> Writer<'t> {
 pub trait Pack: Copy {
     /// Calls a closure with the packed bytes.
     fn pack<R>(self, to: impl FnOnce(&[u8]) -> R) -> R;
+
+    /// The value if it is an int. Ints are copied with their padding, because a copy of fixed size needs no call.
+    #[inline]
+    fn int(self) -> Option<i64> {
+        None
+    }
 }
 
 impl Pack for i64 {
+    #[inline]
+    fn int(self) -> Option<i64> {
+        Some(self)
+    }
+
     #[inline]
     fn pack<R>(self, to: impl FnOnce(&[u8]) -> R) -> R {
         let (bytes, len) = packed::int_bytes(self);
@@ -318,7 +336,10 @@ impl Default for Key {
 impl Key {
     #[inline]
     pub fn with(&mut self, value: impl Pack) -> &mut Key {
-        value.pack(|bytes| self.put(bytes));
+        match value.int() {
+            Some(int) => self.put_int(int),
+            None => value.pack(|bytes| self.put(bytes)),
+        }
         self
     }
 
@@ -343,6 +364,18 @@ impl Key {
             prefix: self.bytes(),
             identity: self.identity,
             key: Some(self.key),
+        }
+    }
+
+    fn put_int(&mut self, int: i64) {
+        let (bytes, len) = packed::int_bytes(int);
+        match self
+            .short
+            .get_mut(self.len..)
+            .and_then(<[u8]>::first_chunk_mut)
+        {
+            Some(free) if self.long.is_empty() => (*free, self.len) = (bytes, self.len + len),
+            _ => self.put(bytes.get(..len).unwrap_or_default()),
         }
     }
 

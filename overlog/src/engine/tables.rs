@@ -302,8 +302,8 @@ pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
         out.extend_from_slice(val);
         return Row::from_bytes(out);
     }
-    let mut columns = columns_of(key);
-    columns.extend(columns_of(val));
+    let mut columns = Vec::with_capacity(order.len());
+    columns.extend(packed::ListItems(key).chain(packed::ListItems(val)));
     for column in 0..order.len() {
         if let Some(value) = order
             .iter()
