@@ -1,6 +1,7 @@
 //! The authentication handshake of a new connection.
 
 use crate::net::{PeerAuth, Stream, StreamInner};
+use crate::task::Boxed;
 use crate::tls_socket::{TlsSocket, WRITE_BYTES};
 use crate::trust::{Fingerprint, Keys, Principal, server_name};
 use rustls::{AlertDescription, CertificateError};
@@ -70,7 +71,18 @@ async fn connect_tls<T: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// The client side. The server must have the role `part`.
-pub(crate) async fn connect(
+///
+/// The future is boxed, because every crate that awaits an `async fn` compiles its body again.
+pub(crate) fn connect<'a>(
+    stream: Stream,
+    keys: &'a Keys,
+    part: &'a str,
+    is_simulated: bool,
+) -> Boxed<'a, io::Result<Stream>> {
+    Box::pin(authenticate_server(stream, keys, part, is_simulated))
+}
+
+async fn authenticate_server(
     stream: Stream,
     keys: &Keys,
     part: &str,

@@ -311,6 +311,8 @@ pub(crate) fn codec() -> impl Options {
         .reject_trailing_bytes()
 }
 
+// Crates share their instances of a generic function only if it is never inlined.
+#[inline(never)]
 fn decode_header<T: DeserializeOwned>(kind: u16, header: &[u8]) -> Result<T, FrameError> {
     codec().deserialize(header).map_err(|e| FrameError::Decode {
         kind,
@@ -319,6 +321,7 @@ fn decode_header<T: DeserializeOwned>(kind: u16, header: &[u8]) -> Result<T, Fra
 }
 
 /// Prefix and header of one frame.
+#[inline(never)]
 fn encode<T: Serialize>(
     kind: u16,
     version: u16,
