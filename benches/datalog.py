@@ -17,6 +17,8 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
+import table
+
 Edges = Iterable[tuple[int, int]]
 
 # Overlog rules, and the same relation as a recursive common table expression.
@@ -83,6 +85,7 @@ def main() -> None:
         ("Closure, ten times larger", CLOSURE, random_graph(4750, 3)),
     ]
     run = [str(args.boomfs.resolve()), "olg", "run", "p.olg", "--facts=link=link.csv"]
+    table.head("Seconds, MiB", "Rows", "DuckDB", "1 worker", "2 workers")
     for title, (rules, sql), edges in workloads:
         commands = {
             "DuckDB, 1 thread": [sys.executable, "-c", DUCKDB, sql],
@@ -104,10 +107,12 @@ def main() -> None:
         counts = {run[3] for runs in rounds for run in runs}
         if len(counts) != 1:
             sys.exit(f"{title}: the engines disagree: {counts}")
-        print(f"{title}, {counts.pop():,} rows")
+        cells = []
         for name, runs in zip(commands, zip(*rounds, strict=True), strict=True):
             wall, cpu, memory, _ = map(statistics.median, zip(*runs, strict=True))
-            print(f"  {name:18} {wall:6.2f} s {cpu:6.2f} s CPU {memory:6.0f} MiB")
+            print(f"{title}, {name}: {cpu:.2f} s of CPU time", file=sys.stderr)
+            cells.append(f"{wall:.2f}, {memory:.0f}")
+        table.row(title, counts.pop(), *cells)
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Processes
 
 IDLE_SECONDS = 10
@@ -66,7 +67,7 @@ def main() -> None:
     parser.add_argument("datanodes", type=int, nargs="+", help="in ascending order")
     parser.add_argument("--binary", type=Path, default=ROOT / "target/release/boomfs")
     args = parser.parse_args()
-    print(f"{'DataNodes':>10}{'idle CPU %':>12}{'RSS MiB':>10}{'CPU ms per file':>18}")
+    table.head("DataNodes", "Idle, % of a core", "MiB", "CPU ms per file")
     with ExitStack() as cleanup:
         cluster = Cluster(cleanup, args.binary.resolve())
         for datanodes in args.datanodes:
@@ -74,8 +75,7 @@ def main() -> None:
             time.sleep(IDLE_SECONDS)
             idle, resident = cluster.idle_share(), cluster.memory("nn") / 2**20
             per_file = 1000 * cluster.cpu_per_file(idle)
-            row = f"{datanodes:10}{100 * idle:12.1f}{resident:10.0f}{per_file:18.2f}"
-            print(row, flush=True)
+            table.row(datanodes, 100 * idle, resident, per_file)
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
 sys.path += [str(ROOT / "gateway/tests"), str(ROOT / "examples/hadoop")]
 
 import parquet
+import table
 from clusters import BINARY, Boomfs, Hdfs, Processes
 from pyspark.sql import SparkSession
 
@@ -116,13 +117,13 @@ def main() -> None:
                 rate(*side, command)
         restart(ours, theirs)
 
-        print(f"{'per second, median':28}{'boomfs':>9}{'HDFS':>9}{'ratio':>7}  rounds")
+        table.head("Per second", "boomfs", "HDFS", "Ratio")
         for name, _, command in rows:
             pairs = [one_round(sides, command, n) for n in rounds]
             a, b = (median(side) for side in zip(*pairs[WARM_UP:], strict=True))
             ratios = sorted(x / y for x, y in pairs[WARM_UP:])
-            spread = f"{ratios[0]:.2f} to {ratios[-1]:.2f}"
-            print(f"{name:28}{a:9.0f}{b:9.0f}{a / b:7.2f}  {spread}", flush=True)
+            ratio = f"{a / b:.2f} ({ratios[0]:.2f}-{ratios[-1]:.2f})"
+            table.row(f"{name}, remote" if args.remote else name, a, b, ratio)
         print(f"gateway peak memory: {ours.memory('gw0', 'VmHWM') >> 20} MiB")
 
 

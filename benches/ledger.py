@@ -26,6 +26,7 @@ from moosefs import ROOT, MooseFs, configure_network
 
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Boomfs, Processes, wait_for
 
 CONTENTS = b"0123456789abcdef" * 256
@@ -152,6 +153,18 @@ def report(rounds: dict[tuple[str, str], list[dict[str, float]]], floor: float) 
         counts = (f"{mean[key]:9.1f}" if mean[key] else f"{'':9}" for key in COUNTS)
         print((line + "".join(counts)).rstrip())
     print("speed = MooseFS's time / time; cost = time / (MooseFS's time + floor)")
+    names = list(dict.fromkeys(name for _, name in rounds))
+    table.head("Microseconds", *names, "Leader CPU")
+    for call in CALLS:
+        columns = [*((name, "time") for name in names), (names[0], "leader cpu")]
+        table.row(
+            call,
+            *(
+                median(s[key] for s in rounds[call, name]) / 1e3
+                for name, key in columns
+            ),
+        )
+    table.row("floor", floor, *("" for _ in names))
 
 
 def main() -> None:

@@ -34,6 +34,7 @@ ROOT = Path(__file__).resolve().parent.parent
 os.environ.setdefault("BOOMFS", str(ROOT / "target/release/boomfs"))
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import BINARY, Boomfs, Processes, wait_for
 
 # A row of the result: its label, the boomfs mount, and that mount's and MooseFS's rates.
@@ -234,6 +235,21 @@ def start(cleanup: ExitStack, round_trip: float, files: int) -> dict[str, Mount]
     return mounts
 
 
+def report(results: dict[str, dict[str, list[tuple[float, float]]]]) -> None:
+    """Tests that differ only in their number of threads share a row."""
+    cells = defaultdict(list)
+    for label, rows in results.items():
+        theirs = median(b for mode in MODES for _, b in rows[mode])
+        ratios = [median(a / b for a, b in rows[mode]) for mode in MODES]
+        cells[label.rsplit(" (", 1)[0]].append([theirs, *ratios])
+    table.head("Operation", "MooseFS rate", *MODES)
+    for label, tests in cells.items():
+        table.row(
+            label,
+            *("/".join(map(table.text, column)) for column in zip(*tests, strict=True)),
+        )
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tasks", nargs="*", default=["calls", "tools", "shared"])
@@ -254,13 +270,7 @@ def main() -> None:
                 print(f"{label}, {mode}: {ours:.0f} {theirs:.0f}", file=sys.stderr)
                 rows = results.setdefault(label, defaultdict(list))
                 rows[mode].append((ours, theirs))
-    print(f"{'median rate and ratio':52}{'MooseFS':>8}{MODES[0]:>16}{MODES[1]:>16}")
-    for label, rows in results.items():
-        line = f"{label:52}{median(b for m in MODES for _, b in rows[m]):8.0f}"
-        for mode in MODES:
-            line += f"{median(a for a, _ in rows[mode]):10.0f}"
-            line += f"{median(a / b for a, b in rows[mode]):6.2f}"
-        print(line)
+    report(results)
 
 
 if __name__ == "__main__":

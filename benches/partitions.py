@@ -19,6 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Processes
 
 BOOMFS = ROOT / "target/release/boomfs"
@@ -112,19 +113,18 @@ def throughput(seconds: int, rounds: int, share: float) -> None:
             [cluster.churn(seconds, cap, names) for _, cluster, cap, names in cases]
             for _ in range(rounds)
         ]
-    print(f"{'':36}{'commands/s':>12}{'range':>18}{'ratio':>8}{'root reads/s':>14}")
+    table.head("Cluster", "Commands/s", "Ratio", "Root reads/s")
     first = statistics.median(result[0][0] for result in results)
     for (label, *_), runs in zip(cases, zip(*results, strict=True), strict=True):
         rates = [rate for rate, _ in runs]
         median, reads = statistics.median(rates), max(reads for _, reads in runs)
-        spread = f"{min(rates):.0f} to {max(rates):.0f}"
-        print(f"{label:36}{median:12.0f}{spread:>18}{median / first:8.2f}{reads:14.1f}")
+        rate = f"{median:,.0f} ({min(rates):,.0f}-{max(rates):,.0f})"
+        table.row(label, rate, median / first, reads)
 
 
 def fixed_load(files: int) -> None:
-    print(f"\n{files} files; the growth of the busiest partition:")
-    columns = ["partitions", "CPU s", "tables MiB", "RSS MiB", "written MiB"]
-    print("".join(f"{column:>13}" for column in columns))
+    table.head("Partitions", "CPU s", "Tables, MiB", "Resident", "Written")
+
     for partitions in (1, 2, 4, 8):
         with ExitStack() as cleanup:
             cluster = Cluster(cleanup, partitions)
@@ -136,8 +136,7 @@ def fixed_load(files: int) -> None:
             max(new[n] - old[n] for old, new in zip(before, after, strict=True))
             for n in range(4)
         )
-        row = "".join(f"{size / 2**20:13.0f}" for size in sizes)
-        print(f"{partitions:13}{cpu:13.1f}{row}", flush=True)
+        table.row(partitions, cpu, *(size / 2**20 for size in sizes))
 
 
 def main() -> None:

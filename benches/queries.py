@@ -34,6 +34,7 @@ from typing import IO
 from urllib.parse import urlsplit
 
 import duckdb
+import table
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -220,16 +221,16 @@ def milliseconds(work: Callable[[], object]) -> float:
 
 def compare(cluster: Cluster, rounds: int) -> None:
     db = duckdb.connect()
-    for table, query in TABLES.items():
+    for name, query in TABLES.items():
         with tempfile.NamedTemporaryFile(suffix=".csv") as dump:
             subprocess.run([*cluster.cli, query], stdout=dump, check=True)
-            db.execute(f"CREATE TABLE {table} AS FROM read_csv(?)", [dump.name])
+            db.execute(f"CREATE TABLE {name} AS FROM read_csv(?)", [dump.name])
     db.execute(VIEWS + "SET threads = 1; SET enable_progress_bar = false;")
 
     def fetch(sql: str) -> list[tuple[object, ...]]:
         return db.execute(sql).fetchall()
 
-    print(f"{'median, ms':24}{'boomfs':>9}{'DuckDB':>9}{'rows':>9}")
+    table.head("Milliseconds", "boomfs", "DuckDB")
     for name, (args, sql) in QUERIES.items():
         rows = sorted(cluster.query(*args))
         assert rows == sorted([str(cell) for cell in row] for row in fetch(sql)), name
@@ -241,7 +242,7 @@ def compare(cluster: Cluster, rounds: int) -> None:
             for _ in range(rounds)
         ]
         ours, theirs = (median(times) for times in zip(*pairs, strict=True))
-        print(f"{name:24}{ours:9.1f}{theirs:9.1f}{len(rows):9}", flush=True)
+        table.row(name, ours, theirs)
 
 
 def usage_after_moves(cluster: Cluster, rounds: int) -> None:
@@ -253,7 +254,7 @@ def usage_after_moves(cluster: Cluster, rounds: int) -> None:
         times.append(cluster.timing(USAGE))
         assert cluster.query(USAGE) == expected
         source, target = target, source
-    print(f"{'du after a move':24}{median(times):9.1f}", flush=True)
+    table.row("du after a move", median(times), "")
 
 
 def latency(cluster: Cluster) -> None:
@@ -267,7 +268,7 @@ def latency(cluster: Cluster) -> None:
                 os.mknod(cluster.mount / f"p0/d0/new-{time.time_ns()}")
                 next(line for line in out if line.startswith("added"))
                 times.append(1000 * (time.perf_counter() - start))
-        print(f"change to subscriber, {name}: {median(times):.1f} ms", flush=True)
+        table.row(f"create to subscriber, {name}", median(times), "")
 
 
 def overhead(cluster: Cluster, rounds: int) -> None:
@@ -281,11 +282,13 @@ def overhead(cluster: Cluster, rounds: int) -> None:
         for name, observer in observers.items():
             with observer():
                 rates[name].append(int(cluster.populate("churn", 2)))
+    table.head("Other client", "Commands/s", "Ratio")
     for name, runs in rates.items():
         # Comparing within a round cancels drift in the machine's speed.
         ratios = [a / b for a, b in zip(runs, rates["no observer"], strict=True)]
-        print(f"commands/s, {name}: {median(runs):.0f} of {runs}")
-        print(f"  median ratio to no observer: {median(ratios):.2f}", flush=True)
+        table.row(
+            name, f"{median(runs):,.0f} ({min(runs):,}-{max(runs):,})", median(ratios)
+        )
 
 
 def main() -> None:

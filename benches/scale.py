@@ -20,6 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Processes
 
 POPULATE = ROOT / "target/release/examples/populate"
@@ -164,7 +165,7 @@ def main() -> None:
         clusters = [Cluster(cleanup, binary.resolve()) for binary in args.binaries]
 
         def show(label: str, values: list[object]) -> None:
-            print(f"{label:40}" + "".join(f"{v!s:>20}" for v in values), flush=True)
+            table.row(label, *values)
 
         def show_restarts(label: str, restart: Callable[[Cluster], float]) -> None:
             rounds = [[restart(c) for c in clusters] for _ in range(args.rounds)]
@@ -174,6 +175,7 @@ def main() -> None:
         for cluster in clusters:
             create = cluster.create_with_blocks if args.blocks else cluster.create_empty
             create(args.files)
+        table.head(f"{args.files:,} files", *(binary.name for binary in args.binaries))
         show("bytes per file, as created", [c.growth() // args.files for c in clusters])
         show_restarts("restart when idle, seconds", Cluster.restart)
         if args.blocks:

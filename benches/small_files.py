@@ -24,6 +24,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Boomfs
 
 PER_DIRECTORY = 1000
@@ -43,10 +44,6 @@ def wait_until(condition: Callable[[], object], interval: float) -> float:
             raise TimeoutError
         time.sleep(interval)
     return time.monotonic() - start
-
-
-def show(name: str, value: str) -> None:
-    print(f"  {name:52}{value}", flush=True)
 
 
 class Cluster(Boomfs):
@@ -110,7 +107,7 @@ class Cluster(Boomfs):
             os.close(descriptor)
             rates.append(f"{len(numbers) / (time.perf_counter() - start):.0f}")
             self.files += numbers
-        show("files written per second, by quarter", ", ".join(rates))
+        table.row("files written per second, by quarter", ", ".join(rates))
 
     def verify(self) -> None:
         for number in random.sample(self.files, min(len(self.files), 1000)):
@@ -121,13 +118,13 @@ class Cluster(Boomfs):
         def per_file(name: str) -> float:
             return (self.memory(name) - self.empty[name]) / len(self.files)
 
-        show(f"NameNode bytes per file, {when}", f"{per_file('nn0'):.0f}")
+        table.row(f"NameNode bytes per file, {when}", f"{per_file('nn0'):.0f}")
         most = max(map(per_file, DATANODES))
-        show(f"DataNode bytes per replica, {when}", f"{most:.0f}")
+        table.row(f"DataNode bytes per replica, {when}", f"{most:.0f}")
 
     def show_disk(self, when: str) -> None:
         used = int(self.run("du", "-s", "--block-size=1", "dn0").split()[0])
-        show(
+        table.row(
             f"DataNode disk use / data, {when}",
             f"{used / self.size / len(self.files):.2f}",
         )
@@ -147,7 +144,7 @@ class Cluster(Boomfs):
         with ThreadPoolExecutor() as pool:
             list(pool.map(self.start, servers))
         wait_until(lambda: self.under_replicated() == 0, 0.1)
-        show(f"seconds to start after {how}", f"{time.perf_counter() - start:.1f}")
+        table.row(f"seconds to start after {how}", f"{time.perf_counter() - start:.1f}")
         self.mount()
         self.verify()
 
@@ -173,7 +170,7 @@ class Cluster(Boomfs):
             changing.result()
         times.sort()
         figures = f"{times[len(times) * 99 // 100]:.0f}, {times[-1]:.0f}"
-        show(f"ms per chmod during {during}, 99th percentile, max", figures)
+        table.row(f"chmod during {during}, ms: p99, max", figures)
 
     def work(self, name: str, left: Callable[[], int], limit_seconds: float) -> bool:
         """Measures background work until nothing is left. Returns whether it finished."""
@@ -185,7 +182,7 @@ class Cluster(Boomfs):
         with self.other_client(name):
             seconds = wait_until(is_over, 0.5)
         after = left()
-        show(f"replicas per second in {name}", f"{(before - after) / seconds:.0f}")
+        table.row(f"replicas per second in {name}", f"{(before - after) / seconds:.0f}")
         return after == 0
 
     def check(self) -> None:
@@ -196,7 +193,7 @@ class Cluster(Boomfs):
                     self.command(*words)
                     runs += 1
             seconds = (time.perf_counter() - start) / runs
-            show(f"seconds for {words[0]}", f"{seconds:.1f}")
+            table.row(f"seconds for {words[0]}", f"{seconds:.1f}")
 
     def repair(self, limit_seconds: float) -> bool:
         """Counts from the kill of a DataNode, less the 10 s until it is declared dead."""
@@ -235,7 +232,7 @@ class Cluster(Boomfs):
             self.run(self.binary, "fs", self.find, *remove)
             wait_until(lambda: self.status()["blocks"] == 0, 0.5)
         seconds = time.perf_counter() - start
-        show("files removed per second", f"{len(self.files) / seconds:.0f}")
+        table.row("files removed per second", f"{len(self.files) / seconds:.0f}")
 
     def delete_most(self) -> None:
         random.shuffle(self.files)
@@ -259,7 +256,7 @@ def main() -> None:
     parser.add_argument("--delete", action="store_true", help="takes over 10 minutes")
     args = parser.parse_args()
     for binary in args.binaries:
-        print(f"{binary}, {args.files} files of {args.size} bytes")
+        table.head(f"{args.files:,} files of {args.size:,} bytes", binary.name)
         with ExitStack() as cleanup:
             cluster = Cluster(cleanup, binary.resolve(), args.size)
             cluster.write(args.files)

@@ -18,6 +18,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+import table
 from scale import PER_DIRECTORY, POPULATE, ROOT, Cluster
 
 SNAPSHOTS = 100
@@ -161,31 +162,27 @@ class Tree(Cluster):
         return *times, added
 
 
-def show(label: str, *values: str) -> None:
-    print(f"{label:44}" + "".join(f"{value:>22}" for value in values), flush=True)
-
-
 def show_times(trees: list[Tree], sizes: list[int], rounds: int) -> None:
-    show("milliseconds", *(f"{files} files" for files in sizes))
+    table.head("Milliseconds", *(f"{files:,} files" for files in sizes))
     timed = {"create": Tree.create_time, "restore, 10 changes": Tree.restore_time}
     for label, measure in timed.items():
         times = [[measure(tree) for tree in trees] for _ in range(rounds)]
         medians = map(statistics.median, zip(*times, strict=True))
-        show(f"snapshot {label}", *(f"{elapsed:.0f}" for elapsed in medians))
+        table.row(f"snapshot {label}", *(f"{elapsed:.0f}" for elapsed in medians))
     for changes in (10, 1000, 10_000, 100_000):
         row = (
             f"{tree.diff_time(changes, 3):.0f}" if changes <= files else ""
             for tree, files in zip(trees, sizes, strict=True)
         )
-        show(f"snapshot diff, {changes} changes", *row)
+        table.row(f"snapshot diff, {changes} changes", *row)
 
 
 def show_writes(tree: Tree, rounds: int) -> None:
-    show("synced write of 4 KiB, milliseconds", "first", "second", "KiB added")
+    table.head("Synced write of 4 KiB, ms", "First", "Second", "KiB added")
     for size in (MIB // 16, 4 * MIB, 64 * MIB):
         writes = [tree.write_times(size) for _ in range(rounds)]
         medians = map(statistics.median, zip(*writes, strict=True))
-        show(f"block of {size // 1024} KiB", *(f"{ms:.1f}" for ms in medians))
+        table.row(f"block of {size // 1024} KiB", *(f"{ms:.1f}" for ms in medians))
 
 
 def show_rates(plain: Tree, taken: Tree, directories: int, rounds: int) -> None:
@@ -207,9 +204,9 @@ def show_rates(plain: Tree, taken: Tree, directories: int, rounds: int) -> None:
         ratios = [b / a for a, b in zip(*rates.values(), strict=True)]
         low, median, high = statistics.quantiles(ratios)
         medians = (f"{statistics.median(own):.0f}" for own in rates.values())
-        show(label, *medians, f"{median:.2f} ({low:.2f} to {high:.2f})")
+        table.row(label, *medians, f"{median:.2f} ({low:.2f}-{high:.2f})")
 
-    show("commands per second", "no snapshot", f"{SNAPSHOTS} snapshots", "ratio")
+    table.head("Per second", "No snapshot", f"{SNAPSHOTS} snapshots", "Ratio")
     for label, call in CALLS.items():
         compare(label, partial(Tree.call_rate, call=call))
     for label, task in CHANGES.items():

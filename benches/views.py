@@ -23,6 +23,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT / "gateway/tests"))
 
+import table
 from clusters import Boomfs, wait_for
 
 VIEWS = sorted(path.stem for path in (ROOT / "observer/views").iterdir())
@@ -33,10 +34,6 @@ FILES_PER_SECOND = 1000
 SAMPLES = 200
 # The allocator returns freed memory after a delay.
 SETTLE_SECONDS = 15
-
-
-def show(name: str, value: str) -> None:
-    print(f"{name:60}{value}", flush=True)
 
 
 def seconds(work: Callable[[], object]) -> float:
@@ -95,8 +92,9 @@ class Cluster(Boomfs):
         for view in VIEWS:
             self.rows(f"? {view}(_);")
 
-    def compare(self, when: str) -> None:
-        print(f"\n{when:36}{'rows':>8}{'view ms':>10}{'fresh ms':>10}{'MiB':>8}")
+    def compare(self) -> list[list[object]]:
+        """Checks each view against a query on the NameNodes, and times both."""
+        results: list[list[object]] = []
         self.await_views()
         listed = self.command("view", "list", "--json").splitlines()
         for view, status in zip(VIEWS, map(json.loads, listed), strict=True):
@@ -104,10 +102,9 @@ class Cluster(Boomfs):
             found, fresh = map(self.rows, queries)
             if found != fresh:
                 raise RuntimeError(f"{view} differs: {set(found) ^ set(fresh)}")
-            ms = "".join(
-                f"{seconds(partial(self.rows, q)) * 1e3:10.0f}" for q in queries
-            )
-            print(f"{view:36}{len(found):8}{ms}{status['bytes'] / 2**20:8.0f}")
+            ms = (seconds(partial(self.rows, query)) * 1e3 for query in queries)
+            results.append([view, len(found), *ms, status["bytes"] / 2**20])
+        return results
 
     def show_memory(self, names: list[str]) -> None:
         time.sleep(SETTLE_SECONDS)
@@ -118,7 +115,7 @@ class Cluster(Boomfs):
                 self.memory(name),
                 self.memory(name, "VmHWM"),
             ]
-            show(
+            table.row(
                 f"{name}: MiB of state, resident and at the peak",
                 ", ".join(f"{size >> 20}" for size in sizes),
             )
@@ -173,7 +170,7 @@ class Cluster(Boomfs):
                 delays.append((time.perf_counter() - start) * 1e3)
             watch.terminate()
         median, p99 = statistics.median(delays), statistics.quantiles(delays, n=100)[-1]
-        show(
+        table.row(
             f"change to subscriber, {when}: median, p99",
             f"{median:.0f} ms, {p99:.0f} ms",
         )
@@ -215,7 +212,7 @@ class Cluster(Boomfs):
             without, with_views = map(statistics.median, runs)
             ranges = " and ".join(f"{min(run):.1f} to {max(run):.1f}" for run in runs)
             value = f"{without:.1f}, {with_views:.1f} ({with_views / without - 1:+.1%}; {ranges})"
-            show(f"NameNode us per {name}: without, with views", value)
+            table.row(f"NameNode us per {name}: without, with views", value)
         self.observer("observer1")
 
 
@@ -223,9 +220,10 @@ def measure(cluster: Cluster, rounds: int, duration: int) -> None:
     for view in VIEWS:
         cluster.command("view", "create", view)
     cluster.observer("observer1")
-    show("one observer loads all views", f"{seconds(cluster.await_views):.1f} s")
+    table.head("Measurement", "Result")
+    table.row("one observer loads all views", f"{seconds(cluster.await_views):.1f} s")
     cluster.show_memory(["observer1"])
-    cluster.compare("one observer")
+    views = cluster.compare()
     cluster.latency("idle")
     with cluster.busy():
         cluster.latency("busy")
@@ -234,23 +232,26 @@ def measure(cluster: Cluster, rounds: int, duration: int) -> None:
     cluster.kill("observer1")
     for name in ["observer1", "observer2"]:
         cluster.observer(name)
-    show("two observers load all views", f"{seconds(cluster.await_views):.1f} s")
+    table.row("two observers load all views", f"{seconds(cluster.await_views):.1f} s")
     cluster.show_memory(["observer1", "observer2"])
     with cluster.busy():
         cluster.latency("busy, two observers")
         cluster.kill("p1")
         cluster.start("p1")
-        show(
+        table.row(
             "views are current after a NameNode's restart",
             f"{seconds(cluster.await_views):.1f} s",
         )
         cluster.kill("observer1")
-        show(
+        table.row(
             "views are current after an observer's death",
             f"{seconds(cluster.await_views):.1f} s",
         )
     time.sleep(SETTLE_SECONDS)
-    cluster.compare("after both failures")
+    cluster.compare()
+    table.head("View", "Rows", "Read, ms", "On the NameNodes, ms", "MiB")
+    for cells in views:
+        table.row(*cells)
 
 
 def main() -> None:

@@ -48,6 +48,9 @@ fn main() -> Result<()> {
     let mut plain = Baseline::new();
     let (session, mut seq, plain_dirs) = load_plain(&mut plain, files);
 
+    let names = Vec::from_iter(candidates.iter().map(|candidate| candidate.name));
+    println!("\n| Microseconds | {} | Hash maps |", names.join(" | "));
+    println!("|---|---|{}", "---|".repeat(names.len()));
     let only = std::env::args().skip(1).find(|a| !a.starts_with('-'));
     for what in ["create", "lookup"] {
         for batch in [1, 16, BATCH] {
@@ -110,20 +113,16 @@ fn load(name: &'static str, planned: &Planned, files: usize) -> Result<Candidate
     })
 }
 
-/// Prints the median time per operation, and its ratio to that of the first engine and to that of the hash maps.
+/// Prints a table row with the median time per operation of each engine and of the hash maps.
 fn report(what: &str, batch: usize, candidates: &mut [Candidate], plain: Duration) {
-    let plain = us(plain) / batch as f64;
-    let mut first = None;
-    for Candidate { name, times, .. } in candidates {
-        let own = us(median(std::mem::take(times))) / batch as f64;
-        let (first_name, first_time) = *first.get_or_insert((*name, own));
-        println!(
-            "{what:7} batch {batch:4}: {name:11} {own:8.2} us, {:5.2} x {first_name}, {:6.1} x plain",
-            own / first_time,
-            own / plain
-        );
+    print!("| {what}/{batch:<4} |");
+    let engines = candidates
+        .iter_mut()
+        .map(|engine| median(std::mem::take(&mut engine.times)));
+    for time in engines.chain([plain]) {
+        print!(" {:8.2} |", us(time) / batch as f64);
     }
-    println!("{what:7} batch {batch:4}: {:11} {plain:8.2} us", "plain");
+    println!();
 }
 
 /// A directory for each thousand files.

@@ -20,6 +20,7 @@ const ROUNDS: usize = 3;
 
 fn main() -> Result<()> {
     println!("mount against a local directory: {}", machine());
+    println!("\n| Operation | boomfs | Local | Ratio |\n|---|---|---|---|");
     let directory = tempfile::tempdir()?;
     let runtime = tokio::runtime::Runtime::new()?;
     let mountpoint = directory.path().join("mnt");
@@ -56,10 +57,10 @@ fn main() -> Result<()> {
             "/s"
         };
         println!(
-            "{what:24} mount {:9.0} {unit:4}  local {:9.0} {unit:4}  local is {:6.1} times faster",
+            "| {what:24} | {:9.0} {unit:4} | {:9.0} {unit:4} | {:6.2} |",
             rate(m),
             rate(l),
-            m / l
+            l / m
         );
     }
     runtime.block_on(async {

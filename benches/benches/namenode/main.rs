@@ -259,6 +259,7 @@ async fn run(directory: &Path, namenodes: usize) -> Result<()> {
     }
     for (in_flight, _) in cases {
         report.print(&names, in_flight);
+        report.print_table(&names, in_flight);
     }
     if candidates
         .iter()

@@ -44,6 +44,32 @@ impl Report {
         self.0.entry(key).or_default().push(turn);
     }
 
+    /// Prints the median speed of each cluster as a Markdown table.
+    pub(crate) fn print_table(&self, clusters: &[&'static str], in_flight: usize) {
+        let unit = if in_flight == 1 {
+            "microseconds"
+        } else {
+            "per second"
+        };
+        println!(
+            "\n| {in_flight} in flight, {unit} | {} |",
+            clusters.join(" | ")
+        );
+        println!("|---|{}", "---|".repeat(clusters.len()));
+        for step in Step::ALL {
+            let cells = clusters.iter().map(|cluster| {
+                let turns = self.0.get(&(cluster, step, in_flight))?;
+                Some(summary(
+                    turns.iter().map(|turn| turn.speed(in_flight)).collect(),
+                    0,
+                ))
+            });
+            if let Some(cells) = cells.collect::<Option<Vec<_>>>() {
+                println!("| {:24} | {} |", step.name(), cells.join(" | "));
+            }
+        }
+    }
+
     pub(crate) fn print(&self, clusters: &[&'static str], in_flight: usize) {
         let quantity = match in_flight {
             1 => "latency in us",
@@ -78,5 +104,5 @@ fn summary(mut figures: Vec<f64>, digits: usize) -> String {
     figures.sort_by(f64::total_cmp);
     let quartile = |q| figures.get(figures.len() * q / 4).copied();
     let [low, middle, high] = [1, 2, 3].map(|q| quartile(q).unwrap_or(f64::NAN));
-    format!("{middle:.digits$} ({low:.digits$} to {high:.digits$})")
+    format!("{middle:.digits$} ({low:.digits$}-{high:.digits$})")
 }

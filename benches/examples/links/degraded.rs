@@ -47,13 +47,13 @@ fn phase(setup: &Setup, files: &mut usize, name: &str, seconds: u64) -> Result<(
                 .unwrap_or_default()
         };
         format!(
-            "p99 {:.0?}, max {:.0?} of {}",
+            "{:.0?}, {:.0?} of {}",
             percentile(99),
             percentile(100),
             times.len()
         )
     });
-    println!("  {name:12} write {write}; read {read}");
+    println!("| {name:12} | {write} | {read} |");
     Ok(())
 }
 
@@ -61,7 +61,7 @@ pub fn run(start: impl Fn() -> Result<Setup>) -> Result<()> {
     for fault in [PartialFault::HungDisk, PartialFault::SlowLink] {
         let (mut setup, fault, mut files) = (start()?, fault("datanode-2".to_owned()), 0);
         let _mounts = [setup.mount("writer")?, setup.mount("reader")?];
-        println!("{fault}");
+        println!("\n| {fault} | Write: p99, max | Read |\n|---|---|---|");
         phase(&setup, &mut files, "before", 10)?;
         let _active = setup.cluster.testbed()?.inject(&fault)?;
         phase(&setup, &mut files, "0 to 15 s", 15)?;

@@ -26,9 +26,9 @@ fn main() -> Result<()> {
         round_trip: Duration::from_millis(rtt.parse()?),
         loss: 0.0,
     };
-    println!("{mbit} Mbit/s, {rtt} ms added to a round trip");
+    let title = format!("{mbit} Mbit/s, {rtt} ms");
     match mode.as_str() {
-        "throughput" => throughput::run(&mut Setup::start(binary, 3, links)?),
+        "throughput" => throughput::run(&mut Setup::start(binary, 3, links)?, &title),
         "degraded" => degraded::run(|| Setup::start(binary, 4, links)),
         _ => bail!(USAGE),
     }

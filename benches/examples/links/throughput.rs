@@ -63,14 +63,16 @@ fn iperf3(hosts: &Hosts) -> Result<f64> {
         .parse()?)
 }
 
-pub fn run(setup: &mut Setup) -> Result<()> {
+pub fn run(setup: &mut Setup, title: &str) -> Result<()> {
     shell(
         &setup.path("."),
         "head -c 64M /dev/urandom > large; head -c 16MB large | split -b 400kB - part",
     )?;
     let _servers = moosefs::start(setup.cluster.testbed()?)?;
     let tcp = iperf3(setup.cluster.testbed()?)?;
-    println!("iperf3: {tcp} Mbit/s");
+    println!(
+        "iperf3: {tcp} Mbit/s\n\n| {title} | boomfs, s | Of iperf3 | MooseFS, s |\n|---|---|---|---|"
+    );
     for (name, bytes, script) in WORK {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
@@ -82,9 +84,7 @@ pub fn run(setup: &mut Setup) -> Result<()> {
         }
         let [ours, theirs] = [ours, theirs].map(|times| median(times).as_secs_f64());
         let percent = f64::from(bytes) * 8e-4 / ours / tcp;
-        println!(
-            "{name:20} boomfs {ours:5.2} s ({percent:3.0}% of iperf3)  MooseFS {theirs:5.2} s"
-        );
+        println!("| {name:20} | {ours:5.2} | {percent:3.0}% | {theirs:5.2} |");
     }
     Ok(())
 }
