@@ -12,6 +12,7 @@ mod mounts;
 mod numbers;
 mod test_env;
 mod tree;
+mod watchdog;
 
 pub use boomfs_drill::{Port, Process, eventually, within};
 pub use cluster::{MultiProcess, Up, address};

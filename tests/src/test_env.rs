@@ -1,5 +1,6 @@
 //! The directory, processes and mounts of one test.
 
+use crate::watchdog::Watchdog;
 use crate::{Process, eventually};
 use anyhow::{Context, Result, bail};
 use boomfs_drill::cluster::Plan;
@@ -19,6 +20,8 @@ const TESTS_PER_CORE: usize = 3;
 const COMMAND: Duration = Duration::from_secs(300);
 /// How long a command that has timed out may take to stop its own processes and mounts.
 const CLEANUP: Duration = Duration::from_secs(30);
+/// How long a test may use its mounts.
+const TEST: Duration = Duration::from_secs(600);
 
 static OPEN: Mutex<usize> = Mutex::new(0);
 static CLOSED: Condvar = Condvar::new();
@@ -29,6 +32,7 @@ pub struct TestEnv {
     // Taken out to keep the directory if unmounting fails.
     directory: Option<TempDir>,
     mounts: Mutex<Vec<PathBuf>>,
+    watchdog: Option<Watchdog>,
 }
 
 /// The result of a command.
@@ -77,9 +81,18 @@ impl TestEnv {
             binary: PathBuf::from(binary),
             directory: None,
             mounts: Mutex::default(),
+            watchdog: None,
         };
         env.directory = Some(directory.context("cannot make a temporary directory")?);
+        env.watchdog = Some(Watchdog::start(env.path(".").canonicalize()?, TEST));
         Ok(env)
+    }
+
+    /// Changes the time after which the test's mounts are aborted, which fails it. The default is ten minutes.
+    pub fn set_deadline(&self, from_now: Duration) {
+        if let Some(watchdog) = &self.watchdog {
+            watchdog.set_deadline(from_now);
+        }
     }
 
     /// The plan of a multi-process cluster in the environment's directory.
@@ -302,5 +315,10 @@ impl Drop for TestEnv {
         }
         *OPEN.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
         CLOSED.notify_one();
+        let aborted = self.watchdog.take().map(Watchdog::stop).unwrap_or_default();
+        assert!(
+            aborted.is_empty() || std::thread::panicking(),
+            "the test passed its deadline, so its mounts were aborted: {aborted:?}"
+        );
     }
 }

@@ -124,6 +124,7 @@ fn inject(cluster: &mut Cluster, mount: &Process, fault: Fault, datanode: usize)
 /// Injects the faults in turn, at least once and for this long. Every other one comes with `hogs` busy processes.
 fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
     let env = test_env()?;
+    env.set_deadline(2 * duration + 20 * MINUTE);
     let mut cluster = start(&env, 3)?;
     let mut attach = |host| mount(&env, &mut cluster, host);
     let mut mounts = [attach("a")?, attach("b")?, attach("c")?];

@@ -6,8 +6,10 @@ use boomfs_tests::{MultiProcess, Numbers, Process, Up};
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 const FILES: u64 = 20;
+const FUSE_SUPER_MAGIC: rustix::fs::FsWord = 0x6573_5546;
 
 fn write(dir: &Path) -> Result<()> {
     fs::create_dir(dir)?;
@@ -104,4 +106,26 @@ fn a_system_shutdown_keeps_every_file_whose_close_succeeded() -> Result<()> {
         ensure!(found.as_deref().ok() == Some("kept\n"), "{name}: {found:?}");
     }
     up.stop()
+}
+
+#[test]
+fn a_hung_mount_fails_its_test_and_is_freed() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    let mount = up.mount.clone();
+    up.process.signal(Signal::STOP)?;
+    env.set_deadline(Duration::from_secs(2));
+    // Some calls may finish before the process stops.
+    while rustix::fs::statfs(&mount).is_ok_and(|status| status.f_type == FUSE_SUPER_MAGIC) {}
+    drop(up);
+    let failure = std::thread::spawn(move || drop(env)).join().unwrap_err();
+    ensure!(
+        failure
+            .downcast_ref::<String>()
+            .unwrap()
+            .contains("passed its deadline")
+    );
+    ensure!(!mount.exists());
+    Ok(())
 }
