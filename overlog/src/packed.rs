@@ -21,7 +21,7 @@ pub(crate) const TRUE: u8 = 0x02;
 const INT_ZERO: u8 = 0x10;
 const FLOAT: u8 = 0x20;
 pub(crate) const STR: u8 = 0x30;
-const BYTES: u8 = 0x31;
+pub(crate) const BYTES: u8 = 0x31;
 const ADDR: u8 = 0x32;
 /// The tag that starts a list.
 pub const LIST: u8 = 0x40;

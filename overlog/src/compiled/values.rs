@@ -395,7 +395,7 @@ impl Key {
         self.long.extend_from_slice(bytes);
     }
 
-    /// The leading bytes of a key that has no others, padded with zeros, and its length.
+    /// The leading bytes of a key that has no others, with their padding, and its length.
     #[inline]
     pub(super) fn padded<const N: usize>(&self) -> Option<([u8; N], usize)> {
         let is_short = self.len <= N && self.long.is_empty();

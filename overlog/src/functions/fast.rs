@@ -60,11 +60,12 @@ pub fn has(whole: &[u8], part: &[u8]) -> Option<bool> {
     Some(part.is_empty() || whole.windows(part.len()).any(|window| *window == *part))
 }
 
-/// The length of a list in elements, or of a string in bytes.
+/// The length of a list in elements, or of a string or bytes value in bytes.
 pub fn length(value: &[u8]) -> Option<i64> {
-    let length = match packed::is_list(value) {
-        true => packed::list_items(value).count(),
-        false => text(value)?.len(),
+    let length = match value.split_first()? {
+        (&packed::LIST, _) => packed::list_items(value).count(),
+        (&(packed::STR | packed::BYTES), body) => packed::unpack_text(body).len(),
+        _ => return None,
     };
     i64::try_from(length).ok()
 }
