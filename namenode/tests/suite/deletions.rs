@@ -288,7 +288,8 @@ fn removed_data_counts_as_pending_space_until_it_is_deleted() {
 /// T9.
 #[test]
 fn unknown_replicas_are_limited_per_datanode() {
-    let mut c = with_limits(1, &[("MAX_UNKNOWN", 128 * 64)]);
+    let (mut c, limit) = with_limit("MAX_UNKNOWN", 128 * 64);
+    let parts = limit as i64 / 64;
     let (conn, node) = ("d1", c.datanode("d1", 1));
     let mut a = c.client("a");
     c.pass(1);
@@ -296,10 +297,10 @@ fn unknown_replicas_are_limited_per_datanode() {
         let first = 1_000_000 + number * 64;
         (first..first + 64).map(|block| (block, 0, 10)).collect()
     };
-    for number in 0..132 {
+    for number in 0..parts + 4 {
         c.report(conn, node, (number == 0, false), &part(number));
     }
-    let known = 128 * 64 + 64;
+    let known = limit + 64;
     assert_eq!(c.rows("replica").len(), known);
     // What a file has is noted all the same.
     let file = c.attr(&mut a, create_with(1, "f", true, true, 0)).ino;
@@ -311,7 +312,7 @@ fn unknown_replicas_are_limited_per_datanode() {
     c.sent.clear();
     c.pass(1);
     assert_eq!(c.count_sent(conn, "request_block_report"), 0);
-    for number in 0..66 {
+    for number in 0..parts / 2 + 2 {
         let gone: Vec<i64> = part(number).iter().map(|told| told.0).collect();
         c.received(conn, node, &[], &gone);
     }

@@ -80,12 +80,19 @@ pub fn read_sources(directory: &str) -> Sources {
     sources
 }
 
+fn setting(name: &str) -> Option<u32> {
+    Some(std::env::var(name).ok()?.parse().expect(name))
+}
+
+pub fn scale() -> u32 {
+    let scale = setting("BOOMFS_TEST_SCALE").unwrap_or(1);
+    assert!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
+    scale
+}
+
 /// The number of cases of a property test: `BOOMFS_CASES`, or 6.4 for each unit of `BOOMFS_TEST_SCALE`.
 pub fn cases() -> u32 {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<u32>().expect(name));
-    let scale = number("BOOMFS_TEST_SCALE").unwrap_or(1);
-    assert!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
-    number("BOOMFS_CASES").unwrap_or((64 * scale).div_ceil(10))
+    setting("BOOMFS_CASES").unwrap_or((64 * scale()).div_ceil(10))
 }
 
 /// Creates a node. Planning costs more than most tests do, so each program is planned once.

@@ -3,11 +3,11 @@
 use crate::driver::*;
 use boomfs_namenode::{queries, rules::FILES};
 use overlog::api::{Options, Time};
-use overlog::ir::{RelId, RelKind, TableClass};
+use overlog::ir::{Program, RelId, RelKind, TableClass};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Status, Tree};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// A replica as a DataNode tells of it: block, generation, length.
 pub type ReportedReplica = (i64, i64, i64);
@@ -61,33 +61,73 @@ impl From<&[Value]> for Block {
     }
 }
 
-/// A new store whose rules have these numbers for their constants: limits that are reached soon.
-pub fn with_limits(replication: i64, limits: &[(&str, i64)]) -> Driver {
-    let (mut sources, mut found) = (Sources::new(), 0);
-    for (name, text) in FILES {
-        let mut changed = String::new();
-        for line in text.lines() {
-            let begins = |constant: &str| line.starts_with(&format!("const {constant} = "));
-            match limits.iter().find(|(constant, _)| begins(constant)) {
-                Some((constant, limit)) => {
-                    found += 1;
-                    changed += &format!("const {constant} = {limit};\n");
-                }
-                None => changed += &format!("{line}\n"),
-            }
-        }
-        sources.add(*name, changed);
+/// The value of a constant in the shipped rules.
+pub fn limit(name: &str) -> usize {
+    let declaration = format!("const {name} = ");
+    let mut lines = FILES.iter().flat_map(|(_, text)| text.lines());
+    let value = lines.find_map(|line| line.strip_prefix(&declaration)?.strip_suffix(';'));
+    value.expect(name).parse().unwrap()
+}
+
+/// A new store for tests with thousands of commands. The invariants take most of the time of a run.
+pub fn without_invariants() -> Driver {
+    static PROGRAM: LazyLock<Arc<Program>> = LazyLock::new(|| {
+        let sources = boomfs_namenode::rules::sources();
+        Arc::new(
+            compile("main.olg", &sources, &[], CompileOptions::default())
+                .unwrap()
+                .0,
+        )
+    });
+    Driver::running(Arc::clone(&PROGRAM)).configured(1)
+}
+
+/// A new store and its value of a limit that takes long to reach. The limit is `low`, in an interpreted copy of the
+/// rules, unless `BOOMFS_TEST_SCALE` is at least 10.
+pub fn with_limit(name: &str, low: usize) -> (Driver, usize) {
+    if scale() >= 10 {
+        return (without_invariants(), limit(name));
     }
-    assert_eq!(found, limits.len(), "{limits:?}");
+    let [shipped, lowered] = [limit(name), low].map(|value| format!("const {name} = {value};"));
+    let mut sources = Sources::new();
+    for (file, text) in FILES {
+        sources.add(*file, text.replace(&shipped, &lowered));
+    }
     sources.add("invariants.olg", include_str!("invariants.olg"));
     let both = "include \"main.olg\"; include \"invariants.olg\";";
     sources.add("checked.olg", both);
     let compiled = compile("checked.olg", &sources, &[], CompileOptions::default());
     let (program, _) = compiled.unwrap_or_else(|errors| panic!("{}", errors.render()));
-    Driver::running(Arc::new(program)).configured(replication)
+    (Driver::running(Arc::new(program)).configured(1), low)
 }
 
 impl Driver {
+    /// Runs commands in batches, and returns their replies. All must succeed.
+    pub fn all_ok(
+        &mut self,
+        client: &mut Client,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Vec<Vec<Value>> {
+        let commands = Vec::from_iter(commands);
+        let replies = commands
+            .chunks(100)
+            .flat_map(|batch| self.batch(client, batch));
+        replies.map(Result::unwrap).collect()
+    }
+
+    /// Runs commands that create files, and returns their inode numbers.
+    pub fn create_all(
+        &mut self,
+        client: &mut Client,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Vec<i64> {
+        let replies = self.all_ok(client, commands);
+        replies
+            .iter()
+            .map(|reply| Attr::from(&reply[1]).ino)
+            .collect()
+    }
+
     /// A new NameNode with one client, on the connection "a".
     pub fn with_client(replication: i64) -> (Driver, Client) {
         let mut driver = Driver::new(replication);

@@ -146,22 +146,32 @@ fn waiter_is_notified_of_an_unlock() {
 
 /// T9.
 #[test]
-fn cached_locks_and_waits_are_limited_per_session() {
-    let mut c = with_limits(1, &[("MAX_KEPT", 2), ("MAX_WAITS", 1)]);
+fn cached_locks_are_limited_per_session() {
+    let (mut c, limit) = with_limit("MAX_KEPT", 2);
+    let mut a = c.client("a");
+    let files = c.create_all(&mut a, (0..=limit).map(|n| create(1, &n.to_string())));
+    let cache = |file: &i64| locks(*file, &[], true, false);
+    let replies = c.all_ok(&mut a, files[..limit].iter().map(cache));
+    assert!(replies.iter().all(|reply| lock_reply(reply).1));
+    assert!(!lock_reply(&c.ok(&mut a, cache(&files[limit]))).1);
+    assert!(c.column("locks", 0) == files[..limit]);
+}
+
+/// T9.
+#[test]
+fn lock_waits_are_limited_per_session() {
+    let (mut c, limit) = (without_invariants(), limit("MAX_WAITS"));
     let (mut a, mut other) = (c.client("a"), c.client("bb"));
-    let files = ["f", "g", "h"].map(|name| c.attr(&mut a, create(1, name)).ino);
-    let kept = files.map(|file| {
-        let answer = c.ok(&mut a, locks(file, &[], true, false));
-        lock_reply(&answer).1
-    });
-    assert_eq!(kept, [true, true, false]);
-    assert_eq!(c.column("locks", 0), files[..2]);
+    let files = c.create_all(&mut a, (0..=limit).map(|n| create(1, &n.to_string())));
     let all = [(0, END, true)];
-    for file in files {
-        c.ok(&mut a, locks(file, &all, false, false));
-        assert!(!lock_reply(&c.ok(&mut other, locks(file, &all, false, true))).0);
+    c.all_ok(
+        &mut a,
+        files.iter().map(|file| locks(*file, &all, false, false)),
+    );
+    for file in &files {
+        assert!(!lock_reply(&c.ok(&mut other, locks(*file, &all, false, true))).0);
     }
-    assert_eq!(c.column("waits_for_locks", 0), files[..1]);
+    assert_eq!(c.column("waits_for_locks", 0), files[..limit]);
 }
 
 /// T9.

@@ -13,6 +13,20 @@ fn leased(c: &mut Driver, a: &mut Client, name: &str) -> i64 {
     c.attr(a, create_with(1, &name, true, true, 0)).ino
 }
 
+fn lease_files(c: &mut Driver, a: &mut Client, count: usize) -> Vec<i64> {
+    let session = a.session;
+    c.create_all(
+        a,
+        (0..count).map(|n| create_with(1, &format!("{session}.{n}"), true, true, 0)),
+    )
+}
+
+fn add_blocks(c: &mut Driver, a: &mut Client, file: i64, count: i64) {
+    for at in 0..count {
+        c.ok(a, add_block(file, at * BLOCK));
+    }
+}
+
 // Sessions.
 
 /// Ends two sessions with this many files each, and returns the number of ticks.
@@ -20,9 +34,7 @@ fn ticks_to_end_two(c: &mut Driver, files: usize) -> u64 {
     let mut inputs = vec![];
     for name in ["a", "bb"] {
         let mut client = c.client(name);
-        for n in 0..files {
-            leased(c, &mut client, &format!("{files}.{n}"));
-        }
+        lease_files(c, &mut client, files);
         let close = cmd("close_session", 0, "", []);
         inputs.push(c.request(&client, client.seq + 1, client.ack, &close));
     }
@@ -34,19 +46,17 @@ fn ticks_to_end_two(c: &mut Driver, files: usize) -> u64 {
 
 #[test]
 fn one_large_session_expires_per_tick() {
-    let mut c = with_limits(1, &[("MUCH", 2)]);
-    assert_eq!(ticks_to_end_two(&mut c, 2), 1);
-    assert_eq!(ticks_to_end_two(&mut c, 3), 2);
+    let mut c = Driver::new(1);
+    assert_eq!(ticks_to_end_two(&mut c, limit("MUCH")), 1);
+    assert_eq!(ticks_to_end_two(&mut c, limit("MUCH") + 1), 2);
 }
 
 #[test]
 fn small_sessions_expire_together() {
-    let mut c = with_limits(1, &[("MAX_ENDED", 6)]);
-    for (name, files) in [("a", 3), ("bb", 5), ("ccc", 3), ("dddd", 4)] {
+    let (mut c, limit) = with_limit("MAX_ENDED", 6);
+    for (name, more) in [("a", 0), ("bb", 2), ("ccc", 0), ("dddd", 1)] {
         let mut client = c.client(name);
-        for n in 0..files {
-            leased(&mut c, &mut client, &n.to_string());
-        }
+        lease_files(&mut c, &mut client, limit / 2 + more);
     }
     let mut left = vec![];
     (c.wall, c.mono) = (c.wall + 11 * SECOND, c.mono + 11 * SECOND);
@@ -57,16 +67,16 @@ fn small_sessions_expire_together() {
     assert_eq!(
         left,
         [1, 0, 0],
-        "two of 3, and the one of 5: then that of 4"
+        "the two smallest and the largest expire first"
     );
 }
 
 #[test]
 fn write_leases_are_limited_per_session() {
-    let mut c = with_limits(1, &[("MAX_LEASES", 3)]);
+    let (mut c, limit) = with_limit("MAX_LEASES", 3);
     let (mut a, mut other) = (c.client("a"), c.client("bb"));
     let free = c.attr(&mut a, create(1, "free")).ino;
-    let files = ["0", "1", "2"].map(|name| leased(&mut c, &mut a, name));
+    let files = lease_files(&mut c, &mut a, limit);
     c.pass(1);
     let acquire = cmd("acquire", free, "", []);
     for more in [
@@ -166,19 +176,25 @@ fn session_cannot_hold_an_unlinked_file_it_could_not_have_open() {
 
 #[test]
 fn held_unlinked_files_are_limited_per_session() {
-    let mut c = with_limits(1, &[("MOST_HELD", 2)]);
+    let (mut c, limit) = with_limit("MOST_HELD", 2);
     let mut a = c.client("a");
-    let files = ["0", "1", "2"].map(|name| {
-        let ino = c.attr(&mut a, create(1, name)).ino;
-        c.ok(&mut a, unlink(1, name));
-        ino
-    });
-    c.renew(&a, &files[..2]);
+    let files = c.create_all(&mut a, (0..=limit).map(|n| create(1, &n.to_string())));
+    c.all_ok(&mut a, (0..=limit).map(|n| unlink(1, &n.to_string())));
+    let renew = |c: &mut Driver, open: &[i64]| {
+        for part in open.chunks(65_536) {
+            c.renew_fragment(
+                &a,
+                list(part.iter().copied().map(i)),
+                c.mono,
+                part.last() == open.last(),
+            );
+        }
+    };
+    renew(&mut c, &files[..limit]);
     c.pass(1);
-    c.renew(&a, &files);
-    assert_eq!(
-        c.column("open_orphan", 1),
-        files[..2],
+    renew(&mut c, &files);
+    assert!(
+        c.column("open_orphan", 1) == files[..limit],
         "it keeps those that it had"
     );
 }
@@ -198,14 +214,13 @@ fn duplicate_datanodes_from_a_writer_count_once() {
 
 #[test]
 fn commit_reads_a_bounded_number_of_blocks() {
-    let mut c = with_limits(1, &[("MAX_BEHIND", 3)]);
+    let mut c = Driver::new(1);
     c.datanode("d", 1);
     let mut a = c.client("a");
     let f = leased(&mut c, &mut a, "f");
-    for at in 0..4 {
-        c.ok(&mut a, add_block(f, at * BLOCK));
-    }
-    c.attr(&mut a, commit(f, 4 * BLOCK, &[]));
+    let blocks = limit("MAX_BEHIND") as i64 + 1;
+    add_blocks(&mut c, &mut a, f, blocks);
+    c.attr(&mut a, commit(f, blocks * BLOCK, &[]));
     assert_eq!(c.err(&mut a, commit(f, BLOCK, &[])), "EINVAL");
     assert_eq!(c.attr(&mut a, commit(f, 2 * BLOCK, &[])).size, 2 * BLOCK);
     assert_eq!(c.attr(&mut a, resize(f, 0)).size, 0);
@@ -236,15 +251,13 @@ fn command_without_a_block_reads_no_blocks() {
 
 #[test]
 fn large_files_are_truncated_one_at_a_time() {
-    let mut c = with_limits(1, &[("LARGE_CUT", 3)]);
+    let mut c = without_invariants();
     c.datanode("d", 1);
     let mut a = c.client("a");
     let files = ["f", "g", "h"].map(|name| leased(&mut c, &mut a, name));
-    for (file, blocks) in files.iter().zip([3, 3, 2]) {
-        for at in 0..blocks {
-            let add = cmd("add_block", *file, "", [i(at * BLOCK), none()]);
-            c.ok(&mut a, add);
-        }
+    let large = limit("LARGE_CUT") as i64;
+    for (file, blocks) in files.iter().zip([large, large, large - 1]) {
+        add_blocks(&mut c, &mut a, *file, blocks);
     }
     let cuts = files.map(|file| resize(file, 0));
     let cut: Vec<String> = c
@@ -279,17 +292,17 @@ fn sessions_with_locks_of_the_same_files_end_one_after_the_other() {
 
 #[test]
 fn xattrs_are_limited_per_inode() {
-    let mut c = with_limits(1, &[("MAX_XATTRS", 2)]);
+    let mut c = without_invariants();
     let mut a = c.client("a");
     let [f, g] = ["f", "g"].map(|name| c.attr(&mut a, create(1, name)).ino);
-    let set = |ino, name| setxattr(ino, name, Some(s("1")), None);
-    for name in ["user.a", "user.b"] {
-        c.ok(&mut a, set(f, name));
+    let set = |ino, name: &str| setxattr(ino, name, Some(s("1")), None);
+    for n in 0..limit("MAX_XATTRS") {
+        c.ok(&mut a, set(f, &format!("user.{n}")));
     }
     assert_eq!(c.err(&mut a, set(f, "user.c")), "ENOSPC");
-    c.ok(&mut a, set(f, "user.b"));
+    c.ok(&mut a, set(f, "user.1"));
     c.ok(&mut a, set(g, "user.c"));
-    c.ok(&mut a, setxattr(f, "user.a", None, None));
+    c.ok(&mut a, setxattr(f, "user.0", None, None));
     c.ok(&mut a, set(f, "user.c"));
 }
 
@@ -331,18 +344,25 @@ fn a_page_of_a_directory_reads_only_its_own_entries() {
 
 #[test]
 fn directory_rename_is_limited_in_depth() {
-    let mut c = with_limits(1, &[("MAX_DEPTH", 3)]);
+    let mut c = without_invariants();
     let mut a = c.client("a");
     let mut dirs = vec![1];
-    for _ in 0..3 {
+    let depth = limit("MAX_DEPTH");
+    for _ in 0..depth {
         dirs.push(c.attr(&mut a, mkdir(*dirs.last().unwrap(), "d")).ino);
     }
     c.ok(&mut a, mkdir(1, "x"));
     c.ok(&mut a, create(1, "f"));
-    assert_eq!(c.err(&mut a, rename(1, "x", dirs[3], "x")), "ENAMETOOLONG");
-    c.ok(&mut a, rename(1, "f", dirs[3], "f"));
-    c.ok(&mut a, rename(1, "x", dirs[2], "x"));
-    assert_eq!(c.err(&mut a, rename(1, "d", dirs[2], "y")), "EINVAL");
+    assert_eq!(
+        c.err(&mut a, rename(1, "x", dirs[depth], "x")),
+        "ENAMETOOLONG"
+    );
+    c.ok(&mut a, rename(1, "f", dirs[depth], "f"));
+    c.ok(&mut a, rename(1, "x", dirs[depth - 1], "x"));
+    assert_eq!(
+        c.err(&mut a, rename(1, "d", dirs[depth - 1], "y")),
+        "EINVAL"
+    );
 }
 
 // DataNodes.
