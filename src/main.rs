@@ -28,10 +28,6 @@ use cli::{Cli, Command, help, mount_helper};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::process::ExitCode;
 
-/// Rows and messages are many small allocations, which mimalloc serves faster than the system allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let cli = match parse() {
         Ok(Some(cli)) => cli,

@@ -1,10 +1,8 @@
 //! `boomfs query`: runs Overlog queries from an argument, a script or a prompt.
 
-mod cell;
 mod commands;
 mod complete;
 mod execute;
-mod layout;
 mod prompt;
 mod proof;
 mod session;
@@ -12,10 +10,10 @@ mod session;
 use crate::connection;
 use crate::options::{ClusterOptions, parse};
 use anyhow::Context;
+use boomfs_cli_support::layout::Format;
 use boomfs_client::QueryMode;
 use boomfs_query::Scope;
 use execute::Options;
-use layout::Format;
 use session::Session;
 use std::io::IsTerminal;
 use std::path::PathBuf;

@@ -38,3 +38,13 @@ pub fn fuse() -> Result<Fuse> {
     }
     Ok(Fuse::Works)
 }
+
+/// Ends a test early if mounts are skipped, and fails it if they are unavailable.
+#[macro_export]
+macro_rules! require_fuse {
+    () => {
+        if $crate::fuse()? == $crate::Fuse::Skip {
+            return Ok(());
+        }
+    };
+}

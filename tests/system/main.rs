@@ -1,23 +1,17 @@
 //! Tests of the whole system: real processes of the `boomfs` binary, mounted.
 //!
-//! Most need root and `/dev/fuse` and fail without them. `BOOMFS_SKIP_FUSE=1` skips those.
+//! They run only with `--test system`. Most need root, `/dev/fuse` and the packages in `.ci/install-tools`.
+//! `BOOMFS_SKIP_FUSE=1` skips those.
 #![allow(clippy::disallowed_methods)] // Tests watch real processes, with real clocks and files.
 
-/// Ends a test early if mounts are skipped, and fails it if they are unavailable.
-macro_rules! require_fuse {
-    () => {
-        if boomfs_tests::fuse()? == boomfs_tests::Fuse::Skip {
-            return Ok(());
-        }
-    };
-}
+#[macro_use]
+extern crate boomfs_tests;
 
 mod applications;
 mod backup;
 mod certificates;
 mod clocks;
 mod cluster_identity;
-mod commands;
 mod concurrent_mounts;
 mod crashes;
 mod data_loss;
@@ -30,10 +24,7 @@ mod failover;
 mod file_ranges;
 mod files;
 mod guarantees;
-mod hdfs;
 mod host_names;
-mod http;
-mod imports;
 mod install;
 mod invalidation;
 mod kernel;
@@ -52,7 +43,6 @@ mod paths;
 mod permissions;
 mod placement;
 mod provenance;
-mod queries;
 mod query_guide;
 mod query_tool;
 mod query_tree;
@@ -69,7 +59,6 @@ mod sparse_files;
 mod testbed;
 mod text_encodings;
 mod trash;
-mod trees;
 mod unmount;
 mod upgrades;
 mod views;

@@ -1,12 +1,12 @@
 //! Backslash commands. The schema commands are queries on the catalog.
 
 use super::execute::{self, Options, Quit, fetch, print, print_lines};
-use super::layout::Format;
 use super::session::Session;
 use crate::log::note;
 use crate::options::parse::sort_key;
 use crate::output;
 use anyhow::{Context, anyhow, bail};
+use boomfs_cli_support::layout::Format;
 use boomfs_client::QueryMode;
 use boomfs_wire::text::literal;
 use clap::ValueEnum;

@@ -1,11 +1,11 @@
 //! Sends one query and prints its pages as they arrive.
 
-use super::cell::{cells, sorted};
-use super::layout::{Format, Layout};
 use super::proof;
 use crate::errors::Diagnostics;
 use crate::log::note;
 use crate::output;
+use boomfs_cli_support::cell::{cells, sorted};
+use boomfs_cli_support::layout::{Format, Layout};
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest};
 use boomfs_observer::shipped::VIEWS;
 use boomfs_query::{Pages, Scope};
@@ -160,7 +160,8 @@ async fn print_rows(mut stream: Pages, options: &Options) -> anyhow::Result<()> 
     let mut count = first.len() as u64;
     while !complete && let Some(page) = next(&mut stream).await? {
         count += page.added.len() as u64;
-        print(&layout.rows(&page.added)?).await?;
+        let rows = Vec::from_iter(page.added.iter().map(String::as_str));
+        print(&layout.rows(&rows)?).await?;
     }
     print(&layout.footer(count, options.limit)).await
 }

@@ -1,7 +1,7 @@
 //! Renders rows as a table, JSON lines or CSV, a batch at a time.
 
-use super::cell::{Cell, Unit, cells};
-use crate::output;
+use crate::cell::{Cell, Unit, cells};
+use crate::text;
 use boomfs_client::QueryPage;
 use rustyline::GraphemeClusterMode;
 use serde_json::json;
@@ -46,7 +46,7 @@ impl Layout {
                 at,
             );
         }
-        let columns: Vec<String> = columns.iter().map(|name| output::plain(name)).collect();
+        let columns: Vec<String> = columns.iter().map(|name| text::plain(name)).collect();
         Layout {
             format,
             units: columns
@@ -83,13 +83,13 @@ impl Layout {
         }
     }
 
-    pub fn rows(&self, rows: &[impl AsRef<str>]) -> anyhow::Result<String> {
+    pub fn rows(&self, rows: &[&str]) -> anyhow::Result<String> {
         if self.format == Format::Csv {
             return self.csv_rows(&[], rows);
         }
         let mut out = String::new();
         for row in rows {
-            let cells = cells(row.as_ref())?;
+            let cells = cells(row)?;
             if self.format == Format::Json {
                 self.object(&cells, &mut out);
                 out.push('\n');
@@ -218,7 +218,7 @@ impl Layout {
                     cell.text()
                 };
                 if cell.is_string() {
-                    text = crate::output::spreadsheet_text(text);
+                    text = text::spreadsheet_text(text);
                 }
                 csv.write_field(text.as_bytes())?;
             }

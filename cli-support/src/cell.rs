@@ -1,6 +1,6 @@
 //! The values of a result. They stay JSON text, so that printing a row allocates little.
 
-use crate::output;
+use crate::text;
 use anyhow::Context;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -39,13 +39,13 @@ impl<'a> Cell<'a> {
     /// The text for a terminal.
     pub fn shown(self, unit: Option<Unit>) -> Cow<'a, str> {
         let converted = unit.and_then(|unit| match unit {
-            Unit::Bytes => self.0.parse().ok().map(output::size),
-            Unit::Time => self.0.parse().ok().map(output::time),
+            Unit::Bytes => self.0.parse().ok().map(text::size),
+            Unit::Time => self.0.parse().ok().map(text::time),
             Unit::Mode => self.0.parse().ok().map(|mode: u32| format!("{mode:04o}")),
         });
         let text = converted.map_or_else(|| self.text(), Cow::Owned);
         match text.contains(char::is_control) {
-            true => output::plain(&text).into(),
+            true => text::plain(&text).into(),
             false => text,
         }
     }
