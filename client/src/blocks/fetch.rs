@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::retry::{Backoff, Deadline};
+use boomfs_io::Boxed;
 use boomfs_wire::{LocatedBlock, MAX_READ, NodeAddr, errno};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::select_all;
@@ -77,68 +78,72 @@ struct Started<'a> {
     received: u64,
 }
 
-impl Fetch<'_> {
+impl<'a> Fetch<'a> {
     /// Reads a range, up to the end of the file. Holes read as zeros.
-    pub async fn range(mut self, whole: Range<u64>) -> Result<Bytes, Error> {
-        let (io, layout) = (&self.meta.io, self.layout);
-        let what = Subject::ino("read", layout.ino);
-        let mut backoff = Backoff::new();
-        let mut wrong_rounds = 0;
-        let mut why = String::new();
-        let mut asked_again = false;
-        // A retry continues after these bytes, because a long read can outlast its block access tokens.
-        let mut gathered = BytesMut::new();
-        loop {
-            let before = gathered.len();
-            let range = whole.start + before as u64..whole.end;
-            let locations = self.locations(&range).await?;
-            let end = range.end.min(locations.size);
-            if range.start >= end {
-                return Ok(gathered.freeze());
-            }
-            let is_lost =
-                |(from, len): &&(u64, u64)| *from < end && range.start < from.saturating_add(*len);
-            if let Some((from, len)) = locations.lost.iter().find(is_lost) {
-                // The loss record may have been removed since the locations were cached.
-                if !std::mem::replace(&mut asked_again, true) {
-                    layout.expire();
-                    continue;
+    pub fn range(mut self, whole: Range<u64>) -> Boxed<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let (io, layout) = (&self.meta.io, self.layout);
+            let what = Subject::ino("read", layout.ino);
+            let mut backoff = Backoff::new();
+            let mut wrong_rounds = 0;
+            let mut why = String::new();
+            let mut asked_again = false;
+            // A retry continues after these bytes, because a long read can outlast its block access tokens.
+            let mut gathered = BytesMut::new();
+            loop {
+                let before = gathered.len();
+                let range = whole.start + before as u64..whole.end;
+                let locations = self.locations(&range).await?;
+                let end = range.end.min(locations.size);
+                if range.start >= end {
+                    return Ok(gathered.freeze());
                 }
-                let why =
-                    format!("{len} bytes at offset {from} were lost in a crash; see `boomfs lost`");
-                return Err(Error::data(errno::EIO, what, why));
+                let is_lost = |(from, len): &&(u64, u64)| {
+                    *from < end && range.start < from.saturating_add(*len)
+                };
+                if let Some((from, len)) = locations.lost.iter().find(is_lost) {
+                    // The loss record may have been removed since the locations were cached.
+                    if !std::mem::replace(&mut asked_again, true) {
+                        layout.expire();
+                        continue;
+                    }
+                    let why = format!(
+                        "{len} bytes at offset {from} were lost in a crash; see `boomfs lost`"
+                    );
+                    return Err(Error::data(errno::EIO, what, why));
+                }
+                let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
+                let outcome = self
+                    .gather(&locations, range.start..end, &mut gathered)
+                    .await;
+                drop(permit);
+                let failed = match outcome {
+                    Ok(bytes) => return Ok(bytes),
+                    Err(failed) => failed,
+                };
+                layout.expire();
+                if failed.expired || self.writer.is_some_and(LocalBlocks::follows_moves) {
+                    self.renew_tokens(&range).await?;
+                }
+                if gathered.len() > before {
+                    wrong_rounds = 0;
+                }
+                wrong_rounds += u32::from(failed.all_answered);
+                // A round that the deadline interrupted has less useful errors than the previous one.
+                if !failed.cut_short || why.is_empty() {
+                    why = failed.reasons.join("; ");
+                }
+                if failed.all_answered && wrong_rounds >= limits::READ_ROUNDS {
+                    let why = format!(
+                        "no replica has valid data: {why}; see `boomfs status` for missing blocks"
+                    );
+                    return Err(Error::data(errno::EIO, what, why));
+                }
+                if !backoff.wait_within(io, self.deadline).await {
+                    return Err(Error::timed_out(what, self.deadline.span(), why));
+                }
             }
-            let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
-            let outcome = self
-                .gather(&locations, range.start..end, &mut gathered)
-                .await;
-            drop(permit);
-            let failed = match outcome {
-                Ok(bytes) => return Ok(bytes),
-                Err(failed) => failed,
-            };
-            layout.expire();
-            if failed.expired || self.writer.is_some_and(LocalBlocks::follows_moves) {
-                self.renew_tokens(&range).await?;
-            }
-            if gathered.len() > before {
-                wrong_rounds = 0;
-            }
-            wrong_rounds += u32::from(failed.all_answered);
-            // A round that the deadline interrupted has less useful errors than the previous one.
-            if !failed.cut_short || why.is_empty() {
-                why = failed.reasons.join("; ");
-            }
-            if failed.all_answered && wrong_rounds >= limits::READ_ROUNDS {
-                let why = format!(
-                    "no replica has valid data: {why}; see `boomfs status` for missing blocks"
-                );
-                return Err(Error::data(errno::EIO, what, why));
-            }
-            if !backoff.wait_within(io, self.deadline).await {
-                return Err(Error::timed_out(what, self.deadline.span(), why));
-            }
-        }
+        })
     }
 
     /// Locates a range. The writer's blocks take precedence over the NameNode's.

@@ -7,7 +7,7 @@ use crate::blocks::hedging::Hedging;
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
-use boomfs_io::{Io, Meter};
+use boomfs_io::{Boxed, Io, Meter};
 use boomfs_wire::{ClusterId, FromDataNode, Ino, NodeAddr, NodeId, ToDataNode};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -113,34 +113,38 @@ impl Pool {
 
     /// Sends a request and reads its reply. If a pooled connection turns out to be broken, retries once on a new one. A
     /// timeout is not retried.
-    pub async fn call(
-        &self,
-        addr: &str,
-        message: &ToDataNode,
-        body: &[u8],
+    pub fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        message: &'a ToDataNode,
+        body: &'a [u8],
         within: Duration,
-    ) -> Result<(DataConn, FromDataNode, Bytes), NodeError> {
-        let mut idle = self.take_idle(addr);
-        loop {
-            let was_idle = idle.is_some();
-            let mut conn = match idle.take() {
-                Some(conn) => conn,
-                None => DataConn::connect(&self.io, addr, &self.traffic, self.meter(addr).child())
-                    .await
-                    .map_err(|error| self.note_failure(addr, error))?,
-            };
-            conn.receiver.transfer_time = Duration::ZERO;
-            match conn.call(message, body, within).await {
-                Ok((answer, body)) => return Ok((conn, answer, body)),
-                Err(NodeError::Broken(_)) if was_idle => {}
-                Err(error) => {
-                    if matches!(error, NodeError::Failed(_)) {
-                        self.put_back(conn);
+    ) -> Boxed<'a, Result<(DataConn, FromDataNode, Bytes), NodeError>> {
+        Box::pin(async move {
+            let mut idle = self.take_idle(addr);
+            loop {
+                let was_idle = idle.is_some();
+                let mut conn = match idle.take() {
+                    Some(conn) => conn,
+                    None => {
+                        DataConn::connect(&self.io, addr, &self.traffic, self.meter(addr).child())
+                            .await
+                            .map_err(|error| self.note_failure(addr, error))?
                     }
-                    return Err(self.note_failure(addr, error));
+                };
+                conn.receiver.transfer_time = Duration::ZERO;
+                match conn.call(message, body, within).await {
+                    Ok((answer, body)) => return Ok((conn, answer, body)),
+                    Err(NodeError::Broken(_)) if was_idle => {}
+                    Err(error) => {
+                        if matches!(error, NodeError::Failed(_)) {
+                            self.put_back(conn);
+                        }
+                        return Err(self.note_failure(addr, error));
+                    }
                 }
             }
-        }
+        })
     }
 
     /// The traffic of all connections to a DataNode.

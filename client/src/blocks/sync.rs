@@ -6,6 +6,7 @@ use crate::blocks::layout::Layout;
 use crate::blocks::pool::Pool;
 use crate::blocks::unsynced::Unsynced;
 use crate::retry::Deadline;
+use boomfs_io::Boxed;
 use boomfs_wire::{
     BlockId, FromDataNode, Ino, LocatedBlock, MAX_SYNCED, NodeId, ReplicaInfo, ToDataNode, errno,
 };
@@ -201,21 +202,23 @@ impl Blocks {
     }
 
     /// Syncs closed files and returns those for which a replica failed.
-    pub async fn sync_closed(&self, files: Vec<(Ino, Unsynced)>) -> Vec<Ino> {
-        let blocks = files.iter().flat_map(|(_, blocks)| blocks.values());
-        let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;
-        let is_synced =
-            |at: &LocatedBlock| status.get(&at.block).is_some_and(SyncStatus::is_synced);
-        let mut failed = Vec::new();
-        for (ino, mut blocks) in files {
-            let mut late = blocks.extract_if(.., |_, at| !is_synced(at)).collect();
-            self.closed.lock().forget(ino, &blocks);
-            // Moved replicas do not help: an old one may return without the data, so the block needs a new generation.
-            self.relocate(ino, &mut late).await;
-            if !late.is_empty() {
-                failed.push(ino);
+    pub fn sync_closed(&self, files: Vec<(Ino, Unsynced)>) -> Boxed<'_, Vec<Ino>> {
+        Box::pin(async move {
+            let blocks = files.iter().flat_map(|(_, blocks)| blocks.values());
+            let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;
+            let is_synced =
+                |at: &LocatedBlock| status.get(&at.block).is_some_and(SyncStatus::is_synced);
+            let mut failed = Vec::new();
+            for (ino, mut blocks) in files {
+                let mut late = blocks.extract_if(.., |_, at| !is_synced(at)).collect();
+                self.closed.lock().forget(ino, &blocks);
+                // Moved replicas do not help: an old one may return without the data, so the block needs a new generation.
+                self.relocate(ino, &mut late).await;
+                if !late.is_empty() {
+                    failed.push(ino);
+                }
             }
-        }
-        failed
+            failed
+        })
     }
 }

@@ -8,6 +8,7 @@ use crate::files::opens::LeasePeriod;
 use crate::files::table::Slot;
 use crate::files::tasks::run_detached;
 use crate::metadata::setattr::SetAttr;
+use boomfs_io::Boxed;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Name, Op, ReadOp, Xattr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -84,39 +85,41 @@ impl Client {
     }
 
     /// Sets attributes through the file's writer, if it has one.
-    async fn set_in_slot(
-        &self,
-        caller: &Caller,
-        at: &At,
+    fn set_in_slot<'a>(
+        &'a self,
+        caller: &'a Caller,
+        at: &'a At,
         set: SetAttr,
-        slot: &Arc<Slot>,
-    ) -> Result<Attr, Error> {
-        let deadline = self.own.meta.deadline();
-        loop {
-            if let Some(writer) = slot.current().filter(|writer| writer.has_lease()) {
-                if !self.expected.is_empty() {
-                    return Err(unchecked_paths("set attributes"));
+        slot: &'a Arc<Slot>,
+    ) -> Boxed<'a, Result<Attr, Error>> {
+        Box::pin(async move {
+            let deadline = self.own.meta.deadline();
+            loop {
+                if let Some(writer) = slot.current().filter(|writer| writer.has_lease()) {
+                    if !self.expected.is_empty() {
+                        return Err(unchecked_paths("set attributes"));
+                    }
+                    let (ino, caller, change) = (writer.ino, caller.clone(), set.clone());
+                    let work = async move { writer.set_attr(&caller, &change).await };
+                    // A truncation takes several steps and must not be canceled between them.
+                    let attr = match set.size {
+                        Some(_) => run_detached("set attributes", ino, work).await?,
+                        None => work.await?,
+                    };
+                    if let Some(attr) = attr {
+                        return Ok(attr);
+                    }
                 }
-                let (ino, caller, change) = (writer.ino, caller.clone(), set.clone());
-                let work = async move { writer.set_attr(&caller, &change).await };
-                // A truncation takes several steps and must not be canceled between them.
-                let attr = match set.size {
-                    Some(_) => run_detached("set attributes", ino, work).await?,
-                    None => work.await?,
-                };
-                if let Some(attr) = attr {
-                    return Ok(attr);
+                if set.size.is_none() {
+                    return self.set_without_writer(caller, at, &set).await;
+                }
+                // A writer that started during the truncation would have the old length.
+                let _guard = slot.lock_lease(&self.own.meta.io, deadline).await?;
+                if slot.current().is_none_or(|writer| !writer.has_lease()) {
+                    return self.set_without_writer(caller, at, &set).await;
                 }
             }
-            if set.size.is_none() {
-                return self.set_without_writer(caller, at, &set).await;
-            }
-            // A writer that started during the truncation would have the old length.
-            let _guard = slot.lock_lease(&self.own.meta.io, deadline).await?;
-            if slot.current().is_none_or(|writer| !writer.has_lease()) {
-                return self.set_without_writer(caller, at, &set).await;
-            }
-        }
+        })
     }
 
     async fn set_without_writer(

@@ -105,8 +105,8 @@ impl Client {
     pub async fn command(&self, caller: &Caller, op: Op) -> Result<Answer, Error> {
         let (router, own) = (&self.router, &self.own);
         match self.expected.as_slice() {
-            [] => boomfs_io::boxed(router.command(own, caller, op)).await,
-            expected => boomfs_io::boxed(router.command_if(own, caller, op, expected)).await,
+            [] => router.command(own, caller, op).await,
+            expected => router.command_if(own, caller, op, expected).await,
         }
     }
 
@@ -127,7 +127,7 @@ impl Client {
     /// The NameNode's error, or ETIMEDOUT.
     #[doc(hidden)]
     pub async fn read(&self, caller: &Caller, op: ReadOp) -> Result<Answer, Error> {
-        boomfs_io::boxed(self.router.read(&self.own, caller, op)).await
+        self.router.read(&self.own, caller, op).await
     }
 
     /// The client's request and byte counters.

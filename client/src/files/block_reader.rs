@@ -110,7 +110,7 @@ impl BlockReader {
             seed: self.seed,
             deadline: self.files.meta.deadline(),
         };
-        Ok(chunks.finish(Box::pin(fetch.range(range)).await?))
+        Ok(chunks.finish(fetch.range(range).await?))
     }
 
     /// Closes the replica file that it has read, whose space a DataNode could otherwise not free.

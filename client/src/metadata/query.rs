@@ -8,7 +8,7 @@ use crate::retry::Deadline;
 use crate::session::layer::Request;
 use crate::session::state::State;
 use crate::session::streams::Next;
-use boomfs_io::Io;
+use boomfs_io::{Boxed, Io};
 use boomfs_wire::{QueryPage, QueryRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,17 +26,19 @@ pub struct QueryStream {
 }
 
 impl Metadata {
-    pub async fn open_query(&self, request: QueryRequest) -> Result<QueryStream, Error> {
-        let (subject, deadline) = (|| Subject::bare("query"), self.deadline());
-        let is_subscription = request.mode.is_subscription();
-        let enqueue = |state: &mut State<Cache>| state.query(request);
-        let started = self.session.start_request(subject, deadline, enqueue);
-        Ok(QueryStream {
-            request: started.await?,
-            is_subscription,
-            io: self.io.clone(),
-            timeout: self.timeout,
-            warn: Arc::new(|warning| tracing::warn!("{warning}")),
+    pub fn open_query(&self, request: QueryRequest) -> Boxed<'_, Result<QueryStream, Error>> {
+        Box::pin(async move {
+            let (subject, deadline) = (|| Subject::bare("query"), self.deadline());
+            let is_subscription = request.mode.is_subscription();
+            let enqueue = |state: &mut State<Cache>| state.query(request);
+            let started = self.session.start_request(subject, deadline, enqueue);
+            Ok(QueryStream {
+                request: started.await?,
+                is_subscription,
+                io: self.io.clone(),
+                timeout: self.timeout,
+                warn: Arc::new(|warning| tracing::warn!("{warning}")),
+            })
         })
     }
 }

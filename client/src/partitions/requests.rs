@@ -6,6 +6,7 @@ use crate::limits;
 use crate::partitions::layer::{Layers, Router};
 use crate::partitions::targets::{self, Reach, Target, Targets};
 use crate::retry::nanos;
+use boomfs_io::Boxed;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Kind, Op, ReadOp, errno};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -41,91 +42,102 @@ fn junction(attr: &Attr) -> Option<u32> {
 
 impl Router {
     /// Runs a command in the partition of its target. One without a target goes to `own`.
-    pub async fn command(&self, own: &Layers, caller: &Caller, op: Op) -> Result<Answer, Error> {
-        let (mut op, key) = match op {
-            Op::Once { key, command } => match Op::from_bytes(&command) {
-                Some(inner) => (inner, Some(key)),
-                None => (Op::Once { key, command }, None),
-            },
-            Op::RenewStreams { .. } => return Box::pin(self.renew_streams(caller, op)).await,
-            op => (op, None),
-        };
-        let mut is_misrouted = false;
-        // Routing rewrites the paths, but the request starts over if its partition is removed meanwhile.
-        let mut unrouted = self.is_partitioned().then(|| op.clone());
-        loop {
-            let layers = self
-                .route(own, caller, targets::of_command(&mut op), is_misrouted)
-                .await?;
-            let sent = key
-                .clone()
-                .map_or_else(|| Ok(op.clone()), |key| once(&op, key))?;
-            let mut result = layers.meta.command(caller, sent, None).await;
-            if let Some(first) =
-                unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
-            {
-                (op, is_misrouted) = (first, false);
-            } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
-                result
-                    .iter_mut()
-                    .for_each(|answer| self.note_owners(&layers, answer));
-                return result;
+    pub fn command<'a>(
+        &'a self,
+        own: &'a Layers,
+        caller: &'a Caller,
+        op: Op,
+    ) -> Boxed<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let (mut op, key) = match op {
+                Op::Once { key, command } => match Op::from_bytes(&command) {
+                    Some(inner) => (inner, Some(key)),
+                    None => (Op::Once { key, command }, None),
+                },
+                Op::RenewStreams { .. } => return Box::pin(self.renew_streams(caller, op)).await,
+                op => (op, None),
+            };
+            let mut is_misrouted = false;
+            // Routing rewrites the paths, but the request starts over if its partition is removed meanwhile.
+            let mut unrouted = self.is_partitioned().then(|| op.clone());
+            loop {
+                let layers = self
+                    .route(own, caller, targets::of_command(&mut op), is_misrouted)
+                    .await?;
+                let sent = key
+                    .clone()
+                    .map_or_else(|| Ok(op.clone()), |key| once(&op, key))?;
+                let mut result = layers.meta.command(caller, sent, None).await;
+                if let Some(first) =
+                    unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
+                {
+                    (op, is_misrouted) = (first, false);
+                } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
+                    result
+                        .iter_mut()
+                        .for_each(|answer| self.note_owners(&layers, answer));
+                    return result;
+                }
             }
-        }
+        })
     }
 
     /// Like [`Router::command`], but only if the paths lead to their inodes. They must be in the command's partition.
-    pub async fn command_if(
-        &self,
-        own: &Layers,
-        caller: &Caller,
+    pub fn command_if<'a>(
+        &'a self,
+        own: &'a Layers,
+        caller: &'a Caller,
         mut op: Op,
-        expected: &[(At, Ino)],
-    ) -> Result<Answer, Error> {
-        let subject = Subject::of(&op);
-        let targets = targets::of_command(&mut op);
-        let is_local = |layers: &Cow<'_, Layers>| {
-            let mut bases = expected.iter().map(|(at, _)| self.known(at.base));
-            bases.all(|other| Arc::ptr_eq(&other.meta, &layers.meta))
-        };
-        let routed = self.route(own, caller, targets, false).await;
-        let Some(layers) = routed.ok().filter(is_local) else {
-            return Err(unchecked_paths(subject));
-        };
-        let result = layers.meta.command_if(caller, op, expected).await;
-        if is_remote(&result) || result.is_err() && layers.meta.session.is_detached() {
-            return Err(unchecked_paths(subject));
-        }
-        result
+        expected: &'a [(At, Ino)],
+    ) -> Boxed<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let subject = Subject::of(&op);
+            let targets = targets::of_command(&mut op);
+            let is_local = |layers: &Cow<'_, Layers>| {
+                let mut bases = expected.iter().map(|(at, _)| self.known(at.base));
+                bases.all(|other| Arc::ptr_eq(&other.meta, &layers.meta))
+            };
+            let routed = self.route(own, caller, targets, false).await;
+            let Some(layers) = routed.ok().filter(is_local) else {
+                return Err(unchecked_paths(subject));
+            };
+            let result = layers.meta.command_if(caller, op, expected).await;
+            if is_remote(&result) || result.is_err() && layers.meta.session.is_detached() {
+                return Err(unchecked_paths(subject));
+            }
+            result
+        })
     }
 
     /// Like [`Router::command`], for a read request.
-    pub async fn read(
-        &self,
-        own: &Layers,
-        caller: &Caller,
+    pub fn read<'a>(
+        &'a self,
+        own: &'a Layers,
+        caller: &'a Caller,
         mut op: ReadOp,
-    ) -> Result<Answer, Error> {
-        let mut is_misrouted = false;
-        let mut unrouted = self.is_partitioned().then(|| op.clone());
-        loop {
-            let layers = self
-                .route(own, caller, targets::of_read(&mut op), is_misrouted)
-                .await?;
-            let result = layers.meta.read(caller, op.clone()).await;
-            if let Some(first) =
-                unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
-            {
-                (op, is_misrouted) = (first, false);
-            } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
-                let mut answer = result?;
-                self.note_owners(&layers, &mut answer);
-                if matches!(answer, Answer::Entries { .. } | Answer::Names { .. }) {
-                    Box::pin(self.replace_mount_points(caller, &mut answer)).await;
+    ) -> Boxed<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let mut is_misrouted = false;
+            let mut unrouted = self.is_partitioned().then(|| op.clone());
+            loop {
+                let layers = self
+                    .route(own, caller, targets::of_read(&mut op), is_misrouted)
+                    .await?;
+                let result = layers.meta.read(caller, op.clone()).await;
+                if let Some(first) =
+                    unrouted.take_if(|_| result.is_err() && layers.meta.session.is_detached())
+                {
+                    (op, is_misrouted) = (first, false);
+                } else if !is_remote(&result) || std::mem::replace(&mut is_misrouted, true) {
+                    let mut answer = result?;
+                    self.note_owners(&layers, &mut answer);
+                    if matches!(answer, Answer::Entries { .. } | Answer::Names { .. }) {
+                        Box::pin(self.replace_mount_points(caller, &mut answer)).await;
+                    }
+                    return Ok(answer);
                 }
-                return Ok(answer);
             }
-        }
+        })
     }
 
     /// Finds the partition of a request, and makes its paths relative to that partition. Without `ask`, it trusts what is

@@ -7,6 +7,7 @@ use crate::blocks::pipeline::PacketFlags;
 use crate::files::writer::shared::{Cached, Sender, Writer};
 use crate::limits;
 use crate::retry::nanos;
+use boomfs_io::Boxed;
 use std::sync::Arc;
 
 impl Sender {
@@ -33,28 +34,34 @@ impl Writer {
 
     /// Closes a pipeline, which finalizes its replicas. If a member fails, the rest are closed under a new generation.
     /// If that fails too, the NameNode repairs the block: its bytes were already acknowledged.
-    pub(super) async fn close_pipeline(&self, sender: &mut Sender, cached: Cached) {
-        let pool = &self.pool;
-        let block_start = cached.pipeline.block_start;
-        if cached.pipeline.has_overwritten {
-            sender.pipelines.push(cached);
-            return self.close_under_new_generation(sender, block_start).await;
-        }
-        let mut pipeline = cached.pipeline;
-        if pool.excluded_among(&pipeline.members).is_empty() {
-            let Err(mut failed) = pipeline.close(self.deadline()).await else {
-                pool.put_back(pipeline.into_conn());
-                return;
-            };
-            pool.note_timeouts(&failed);
-            failed.retain(|(_, error)| !error.is_shortage());
-            if !failed.is_empty() {
-                self.state()
-                    .drop_members(block_start, |node| has_failed(&failed, node));
+    pub(super) fn close_pipeline<'a>(
+        &'a self,
+        sender: &'a mut Sender,
+        cached: Cached,
+    ) -> Boxed<'a, ()> {
+        Box::pin(async move {
+            let pool = &self.pool;
+            let block_start = cached.pipeline.block_start;
+            if cached.pipeline.has_overwritten {
+                sender.pipelines.push(cached);
+                return self.close_under_new_generation(sender, block_start).await;
             }
-        }
-        drop((pipeline, cached.slot));
-        self.close_under_new_generation(sender, block_start).await;
+            let mut pipeline = cached.pipeline;
+            if pool.excluded_among(&pipeline.members).is_empty() {
+                let Err(mut failed) = pipeline.close(self.deadline()).await else {
+                    pool.put_back(pipeline.into_conn());
+                    return;
+                };
+                pool.note_timeouts(&failed);
+                failed.retain(|(_, error)| !error.is_shortage());
+                if !failed.is_empty() {
+                    self.state()
+                        .drop_members(block_start, |node| has_failed(&failed, node));
+                }
+            }
+            drop((pipeline, cached.slot));
+            self.close_under_new_generation(sender, block_start).await;
+        })
     }
 
     async fn close_under_new_generation(&self, sender: &mut Sender, block_start: u64) {

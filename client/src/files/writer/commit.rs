@@ -7,6 +7,7 @@ use crate::files::writer::state::CommitArgs;
 use crate::limits;
 use crate::retry::Deadline;
 use crate::session::layer::Pending;
+use boomfs_io::Boxed;
 use boomfs_wire::{Answer, BlockId, FromDataNode, Op, SetTime, ToDataNode, errno};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -35,46 +36,48 @@ impl Writer {
     }
 
     /// Queues a commit if anything changed. With `release`, the commit also releases the lease.
-    pub(super) async fn submit_commit(
+    pub(super) fn submit_commit(
         &self,
         release: bool,
-    ) -> Result<Option<(CommitArgs, Pending)>, Error> {
-        let _committing = self.committing.lock().await;
-        let (commit, sent_close) = {
-            let state = self.state();
-            (state.to_commit(), state.sent_close)
-        };
-        let Some(mut commit) = commit else {
+    ) -> Boxed<'_, Result<Option<(CommitArgs, Pending)>, Error>> {
+        Box::pin(async move {
+            let _committing = self.committing.lock().await;
+            let (commit, sent_close) = {
+                let state = self.state();
+                (state.to_commit(), state.sent_close)
+            };
+            let Some(mut commit) = commit else {
+                self.end_close(sent_close);
+                return Ok(None);
+            };
+            let holes = self.count_holes(&mut commit).await;
+            let (ino, size, blocks) = (self.ino, commit.size, commit.blocks.clone());
+            let mtime = commit.mtime_ns.map(SetTime::At);
+            let op = match holes.is_empty() {
+                true => Op::Commit {
+                    ino,
+                    size,
+                    blocks,
+                    mtime,
+                    release,
+                },
+                false => Op::CommitSparse {
+                    ino,
+                    size,
+                    blocks,
+                    mtime,
+                    release,
+                    holes,
+                },
+            };
+            let may_delay = self.in_background.load(Ordering::Relaxed);
+            let (session, deadline) = (&self.meta.session, self.deadline());
+            let pending = session
+                .submit_batched(&self.caller, op, Some(self.epoch), may_delay, deadline)
+                .await?;
             self.end_close(sent_close);
-            return Ok(None);
-        };
-        let holes = self.count_holes(&mut commit).await;
-        let (ino, size, blocks) = (self.ino, commit.size, commit.blocks.clone());
-        let mtime = commit.mtime_ns.map(SetTime::At);
-        let op = match holes.is_empty() {
-            true => Op::Commit {
-                ino,
-                size,
-                blocks,
-                mtime,
-                release,
-            },
-            false => Op::CommitSparse {
-                ino,
-                size,
-                blocks,
-                mtime,
-                release,
-                holes,
-            },
-        };
-        let may_delay = self.in_background.load(Ordering::Relaxed);
-        let (session, deadline) = (&self.meta.session, self.deadline());
-        let pending = session
-            .submit_batched(&self.caller, op, Some(self.epoch), may_delay, deadline)
-            .await?;
-        self.end_close(sent_close);
-        Ok(Some((commit, pending)))
+            Ok(Some((commit, pending)))
+        })
     }
 
     /// Waits for a commit. An error is sticky.
