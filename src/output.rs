@@ -1,6 +1,6 @@
 //! Writing to stdout.
 
-pub use boomfs_cli_support::text::{plain, short_size, size, spreadsheet_text, time};
+pub use boomfs_cli_support::text::{plain, short_size, size, time};
 
 use crate::log::{self, note};
 use anyhow::Context;

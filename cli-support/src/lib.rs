@@ -4,6 +4,7 @@
 #![doc(hidden)]
 
 pub mod cell;
+pub mod facts;
 pub mod layout;
 pub mod text;
 

@@ -2,6 +2,7 @@
 
 use crate::log::note;
 use crate::output;
+use boomfs_cli_support::facts::{csv_record, json_object};
 use overlog::Value;
 use overlog_analysis::Line;
 use serde_json::json;
@@ -49,25 +50,19 @@ impl Printer {
                     values,
                 },
                 Format::Json,
-            ) => {
-                let values: Vec<_> = values.iter().map(to_json).collect();
-                json!({ "round": round, "node": node, "relation": relation, "values": values })
-                    .to_string()
-            }
+            ) => json_object(*round, node.as_deref(), relation, values),
             (Line::Trace(text), Format::Json) => json!({ "trace": text }).to_string(),
             (Line::Header { columns, has_nodes }, _) => {
                 if self.has_nodes.replace(*has_nodes).is_some() {
                     self.buffer.push('\n');
                 }
-                let names = columns
-                    .iter()
-                    .map(String::as_str)
-                    .chain(has_nodes.then_some("Node"));
-                csv_record(names.map(Value::str))
+                let names = Vec::from_iter(columns.iter().map(Value::str));
+                csv_record(&names, has_nodes.then_some("Node"))
             }
             (Line::Row { node, values, .. }, Format::Csv) => {
-                let node = (self.has_nodes == Some(true)).then(|| node.clone().unwrap_or_default());
-                csv_record(values.iter().cloned().chain(node.map(Value::str)))
+                let node =
+                    (self.has_nodes == Some(true)).then(|| node.as_deref().unwrap_or_default());
+                csv_record(values, node)
             }
             (Line::Row { .. } | Line::Trace(_), Format::Facts) => output::plain(&line.to_string()),
             _ => {
@@ -92,36 +87,5 @@ impl Printer {
     pub fn flush(&mut self) -> anyhow::Result<()> {
         self.write();
         self.failure.take().map_or(Ok(()), Err)
-    }
-}
-
-/// A record that `--facts` reads back: empty strings, other delimiters and spaces at the ends need quotes too.
-fn csv_record(values: impl Iterator<Item = Value>) -> String {
-    let field = |value: Value| {
-        let text = match &value {
-            Value::Str(text) | Value::Addr(text) => {
-                output::spreadsheet_text(String::from_utf8_lossy(text)).into_owned()
-            }
-            other => other.to_string(),
-        };
-        match text.is_empty()
-            || text.trim() != text
-            || text.contains([',', ';', '\t', '|', '"', '\n', '\r'])
-        {
-            true => format!("\"{}\"", text.replace('"', "\"\"")),
-            false => text,
-        }
-    };
-    Vec::from_iter(values.map(field)).join(",")
-}
-
-fn to_json(value: &Value) -> serde_json::Value {
-    match value {
-        Value::Bool(value) => json!(value),
-        Value::Int(value) => json!(value),
-        Value::Float(value) if value.is_finite() => json!(value),
-        Value::Str(text) | Value::Addr(text) => json!(String::from_utf8_lossy(text)),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        Value::Float(_) | Value::Bytes(_) => json!(value.to_string()),
     }
 }
