@@ -2,7 +2,7 @@
 
 Needs a JDK, `pip install pyspark==4.0.1`, the jars of pyspark 2.4.8, and:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example hdfs_load
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 Each side has one NameNode and three DataNodes as separate processes. Neither encrypts
 file data. The files that the tasks use are written first, and then all servers are

@@ -2,7 +2,7 @@
 
 Needs what benches/moosefs.py needs, and:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example floor
+    cargo build --release && cargo build --release -p boomfs-benches --examples
     unshare --net python3 benches/ledger.py target/release/boomfs [OTHER_BINARY...]
 
 Each binary gets a cluster of its own. All systems take turns, and each series of calls

@@ -2,7 +2,7 @@
 
 Needs root, FUSE, and:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 While each job runs, a mount sets the times of one of 16 files 100 times a second. Latency
 counts from the moment that a call was due, so a stall also counts for the calls behind it.

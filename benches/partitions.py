@@ -1,7 +1,7 @@
 """Emulates the scaling of partitions on one machine.
 
 Needs root, the cgroup CPU controller, and:
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example partition_load
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 Each partition has one NameNode. The root partition gets no load.
 """

@@ -2,7 +2,7 @@
 
 Needs root, FUSE, `pip install duckdb`, and:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 The tree is /pN/dN/file-NNNNN.dat with 1,000 sparse files in each directory and
 50 owners. One file in each directory is larger than 1,000,000 bytes.

@@ -2,7 +2,7 @@
 
 Needs:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 Each binary gets its own cluster with one NameNode. Their restarts alternate.
 """

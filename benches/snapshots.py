@@ -2,7 +2,7 @@
 
 Needs FUSE, and:
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example populate
+    cargo build --release && cargo build --release -p boomfs-benches --examples
 
 A cluster has one NameNode and three DataNodes, which restart before measuring. The large
 one runs twice, so that a copy with snapshots can take turns with one that has none.

@@ -1,6 +1,6 @@
 """Measures materialized views on four partitions, beside the same queries on the NameNodes.
 
-    cargo build --release -p boomfs -p boomfs-benches --bin boomfs --example partition_load
+    cargo build --release && cargo build --release -p boomfs-benches --examples
     python3 benches/views.py 1000000
 
 Each partition has one NameNode. Every file has 1,000 bytes and three replicas. Needs root, to mount.
