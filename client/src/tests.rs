@@ -10,6 +10,7 @@ mod session;
 
 use crate::fake::Fake;
 use crate::{At, Attr, Caller, Client, CreateFile, FileWriter, Ino};
+use boomfs_io::pattern;
 use bytes::Bytes;
 
 fn root() -> Caller {
@@ -56,18 +57,6 @@ async fn create(client: &Client, name: &str) -> Attr {
 async fn create_open(client: &Client, name: &str) -> FileWriter {
     let ino = create(client, name).await.ino;
     client.open_write(&root(), ino).await.unwrap()
-}
-
-/// Bytes that differ everywhere.
-fn pattern(seed: u64, len: usize) -> Bytes {
-    let mut at = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let bytes = (0..len).map(|_| {
-        at ^= at << 13;
-        at ^= at >> 7;
-        at ^= at << 17;
-        (at >> 24) as u8
-    });
-    bytes.collect()
 }
 
 fn nothing_wrong(fake: &Fake) {

@@ -156,14 +156,7 @@ pub async fn list_all(shared: &Arc<Shared>, namenodes: Vec<String>, all: &[Strin
 
 /// Deterministic pseudorandom bytes.
 pub fn pattern(seed: u64, len: usize) -> Bytes {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let bytes = (0..len).map(|_| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state.to_le_bytes()[3]
-    });
-    bytes.collect()
+    boomfs_io::pattern(seed, len)
 }
 
 impl Worker {

@@ -20,6 +20,7 @@ mod meter;
 mod net;
 mod node;
 mod output;
+mod pattern;
 mod real;
 mod shares;
 mod shortage;
@@ -47,6 +48,7 @@ pub use {
     net::{Listener, PeerAuth, ReadHalf, Stream, WriteHalf},
     node::Elapsed,
     output::OutputBuffer,
+    pattern::pattern,
     shares::{Share, Shares},
     shortage::{is_full, is_shortage, shortage_errno},
     task::{boxed, spawn},

@@ -31,14 +31,7 @@ fn at(path: &str) -> At {
 
 /// Pseudorandom bytes.
 pub fn pattern(seed: u64, len: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let bytes = (0..len).map(|_| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 24) as u8
-    });
-    bytes.collect()
+    boomfs_io::pattern(seed, len).into()
 }
 
 /// Writes into the model of a file, extending it if necessary.
