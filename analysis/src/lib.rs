@@ -26,12 +26,15 @@ mod report;
 mod results;
 pub mod script;
 mod search;
+mod searcher;
 mod session;
+mod settings;
 
 pub use deployment::{Limits, Setup};
 pub use error::{Error, Result};
 pub use fault::Bounds;
 pub use model::Model;
 pub use report::{Counterexample, Report, Verdict};
-pub use search::{Search, Stop, Strategy, search};
+pub use search::search;
 pub use session::{Line, Session};
+pub use settings::{Search, Stop, Strategy};

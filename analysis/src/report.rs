@@ -9,7 +9,7 @@ pub use counterexample::Counterexample;
 use crate::error::count;
 use crate::fault::Bounds;
 use crate::model::Model;
-use crate::search::{Search, Stop, Strategy};
+use crate::settings::{Search, Stop, Strategy};
 use serde_json::json;
 use std::time::Duration;
 

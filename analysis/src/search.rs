@@ -4,18 +4,15 @@ mod exhaustive;
 mod lineage;
 mod random;
 mod sat;
-pub(crate) mod searcher;
-mod settings;
 
 use crate::error::{Result, invalid};
 use crate::eval::{Logic, Mode};
 use crate::fault::{Bounds, MAX_ROUND, Schedule};
 use crate::model::{Kind, Model};
 use crate::report::{Counterexample, Report, Verdict};
-use searcher::{End, PROGRESS, Searcher};
+use crate::searcher::{End, PROGRESS, Searcher};
+use crate::settings::{Search, Strategy};
 use std::time::{Duration, Instant};
-
-pub use settings::{Search, Stop, Strategy};
 
 /// Searches for a counterexample, and passes a line to `progress` every few seconds.
 ///

@@ -6,7 +6,7 @@ use crate::eval::{Logic, Mode};
 use crate::fault::{Fault, Link, Schedule};
 use crate::model::{Model, Outcome, Sent, Violation};
 use crate::script::{Input, fact};
-use crate::search::searcher::Searcher;
+use crate::searcher::Searcher;
 use serde_json::json;
 
 /// A schedule that violates the specification. No single fault or input can be removed from it.

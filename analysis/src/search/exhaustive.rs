@@ -1,11 +1,11 @@
 //! Exhaustive search: advances all executions together, one phase at a time, and merges equal states.
 
-use super::searcher::{End, Searcher};
-use super::settings::Stop;
 use crate::error::Result;
 use crate::eval::{Logic, Mode, digest};
 use crate::fault::{Bounds, CLASSES, Fault};
 use crate::model::{Phase, State};
+use crate::searcher::{End, Searcher};
+use crate::settings::Stop;
 use hashbrown::HashMap;
 
 /// A state, and the choices that lead to it.

@@ -6,10 +6,10 @@
 //! execution so far. The solver proposes a smallest such schedule, which is run next.
 
 use super::sat::{Answer, Sat};
-use super::searcher::{End, Searcher};
 use crate::error::Result;
 use crate::eval::{Logic, Mode};
 use crate::fault::Schedule;
+use crate::searcher::{End, Searcher};
 
 impl Searcher<'_> {
     pub(super) fn lineage(&mut self) -> Result<End> {

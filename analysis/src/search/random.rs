@@ -1,8 +1,8 @@
 //! Random search, the baseline for the other strategies.
 
-use super::searcher::{End, Searcher};
 use crate::error::Result;
 use crate::fault::{Bounds, CLASSES, Fault, Schedule};
+use crate::searcher::{End, Searcher};
 
 /// The SplitMix64 generator of Steele, Lea and Flood.
 struct Rng(u64);

@@ -1,8 +1,8 @@
 //! The SAT encoding of lineage and of fault budgets.
 
-use super::settings::Stop;
 use crate::eval::{Bit, Gate, Logic};
 use crate::fault::{Bounds, Fault, Schedule};
+use crate::settings::Stop;
 use batsat::{BasicSolver, Lit, SolverInterface, lbool};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;

@@ -1,20 +1,20 @@
 //! The state that all strategies share, and the shrinking of counterexamples.
 
-use super::settings::{Search, Stop};
 use crate::error::{Result, count, invalid};
 use crate::eval::{Logic, Mode, Rel};
 use crate::fault::{Fault, Schedule};
 use crate::model::{Execution, Model, Outcome, Violation};
 use crate::script::Input;
+use crate::settings::{Search, Stop};
 use std::time::{Duration, Instant};
 
 /// The interval between progress messages.
-pub(super) const PROGRESS: Duration = Duration::from_secs(2);
+pub(crate) const PROGRESS: Duration = Duration::from_secs(2);
 
 /// The interval between readings of the memory in use.
 const MEMORY_CHECK: Duration = Duration::from_millis(50);
 
-pub(super) enum End {
+pub(crate) enum End {
     Found(Schedule),
     /// No schedule is left to try.
     Complete,
@@ -29,13 +29,13 @@ pub(crate) struct Searcher<'a> {
     pub(crate) settings: &'a Search,
     pub(crate) candidates: Vec<Input>,
     /// In a Dedalus program, the rows of `post` in the fault-free execution.
-    pub(super) goals: Option<Rel>,
-    pub(super) executions: u64,
-    pub(super) states: u64,
-    pub(super) began: Instant,
+    pub(crate) goals: Option<Rel>,
+    pub(crate) executions: u64,
+    pub(crate) states: u64,
+    pub(crate) began: Instant,
     /// When to report progress next, and when to read the memory in use.
-    pub(super) due: (Duration, Duration),
-    pub(super) progress: &'a mut dyn FnMut(&str),
+    pub(crate) due: (Duration, Duration),
+    pub(crate) progress: &'a mut dyn FnMut(&str),
 }
 
 impl Searcher<'_> {
@@ -54,7 +54,7 @@ impl Searcher<'_> {
         }
     }
 
-    pub(super) fn execute(
+    pub(crate) fn execute(
         &self,
         logic: &mut Logic,
         occurs: &mut dyn FnMut(Fault) -> bool,
@@ -65,20 +65,20 @@ impl Searcher<'_> {
     }
 
     /// The first violation that occurs in an execution.
-    pub(super) fn violation(&self, outcome: &Outcome, logic: &mut Logic) -> Option<Violation> {
+    pub(crate) fn violation(&self, outcome: &Outcome, logic: &mut Logic) -> Option<Violation> {
         let mut all = outcome.violations(self.goals.as_ref(), logic).into_iter();
         all.find(|(_, bit)| logic.value(*bit))
             .map(|(violation, _)| violation)
     }
 
-    pub(super) fn test(&self, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Option<Violation>> {
+    pub(crate) fn test(&self, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Option<Violation>> {
         let mut logic = Logic::new(Mode::Plain);
         let outcome = self.execute(&mut logic, occurs)?;
         Ok(self.violation(&outcome, &mut logic))
     }
 
     /// Removes choices until none can be removed without losing the violation.
-    pub(super) fn shrink(
+    pub(crate) fn shrink(
         &self,
         mut schedule: Schedule,
         executions: &mut u64,
@@ -104,7 +104,7 @@ impl Searcher<'_> {
     }
 
     /// Reports progress, and returns the budget that is spent, if any.
-    pub(super) fn spent(&mut self) -> Option<Stop> {
+    pub(crate) fn spent(&mut self) -> Option<Stop> {
         let elapsed = self.began.elapsed();
         if elapsed >= self.due.0 {
             self.due.0 = elapsed + PROGRESS;
