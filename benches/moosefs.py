@@ -159,7 +159,7 @@ def compare(label: str, rate: Callable[[str], float]) -> Iterator[Row]:
 
 
 def tools(mounts: dict[str, Mount], turn: int) -> Iterator[Row]:
-    """Rates are runs per 1,000 seconds. They include flushing deferred work."""
+    """Rates are runs per second. They include flushing deferred work."""
 
     def run(label: str, remount: bool, command: str, name: str) -> float:
         mount = mounts[name]
@@ -174,7 +174,7 @@ def tools(mounts: dict[str, Mount], turn: int) -> Iterator[Row]:
             shell(mount.remount)
         start = time.perf_counter()
         shell(f"GIT={git}; {command} && sync .", directory)
-        return 1000 / (time.perf_counter() - start)
+        return 1 / (time.perf_counter() - start)
 
     for tool in TOOLS:
         yield from compare(tool[0], partial(run, *tool))
@@ -242,7 +242,7 @@ def report(results: dict[str, dict[str, list[tuple[float, float]]]]) -> None:
         theirs = median(b for mode in MODES for _, b in rows[mode])
         ratios = [median(a / b for a, b in rows[mode]) for mode in MODES]
         cells[label.rsplit(" (", 1)[0]].append([theirs, *ratios])
-    table.head("Operation", "MooseFS rate", *MODES)
+    table.head("Operation", "MooseFS, per second", *MODES)
     for label, tests in cells.items():
         table.row(
             label,
@@ -267,7 +267,7 @@ def main() -> None:
                 "shared": shared(mounts, turn),
             }
             for label, mode, ours, theirs in chain(*map(tasks.__getitem__, args.tasks)):
-                print(f"{label}, {mode}: {ours:.0f} {theirs:.0f}", file=sys.stderr)
+                print(f"{label}, {mode}: {ours:.2f} {theirs:.2f}", file=sys.stderr)
                 rows = results.setdefault(label, defaultdict(list))
                 rows[mode].append((ours, theirs))
     report(results)
