@@ -1,6 +1,6 @@
 //! Runs clients against a replicated cluster during a period of random faults, followed by recovery.
 //!
-//! [`Fault`](crate::faults::Fault) lists the faults. After recovery the cluster must serve requests, every synced file
+//! [`Fault`] lists the faults. After recovery the cluster must serve requests, every synced file
 //! must be intact, all NameNodes must have the same state, and the client history must be linearizable.
 //!
 //! `BOOMFS_SIM_SEEDS` is the number of seeds (10 by default) and `BOOMFS_SIM_SEED` the first one. A failure
@@ -10,7 +10,7 @@
 #[path = "mutants.rs"]
 mod mutants;
 
-use crate::faults::{self, TimedFault, kept};
+use crate::faults::{self, Fault, TimedFault, kept};
 use crate::group::Group;
 use crate::paths::in_root;
 use crate::seeds::{first, number, scaled};
@@ -32,6 +32,8 @@ use std::time::Duration;
 
 /// Duration of the fault period in virtual time, ms.
 const FAULT_PERIOD_MS: u64 = 4_000;
+/// An idle DataNode has packed its small replicas into segments after this time.
+const PACKED_AFTER: Duration = Duration::from_secs(8);
 /// Maximum number of runs spent on shrinking a failure.
 const SHRINK_TRIES: usize = 60;
 const NAMENODES: usize = 3;
@@ -88,6 +90,10 @@ impl Run {
     async fn inject_faults(&self) -> Result<()> {
         let world = &self.world;
         let plan = self.plan();
+        let corrupts_replicas = plan.iter().find_map(|(_, planned)| match planned.fault {
+            Fault::Rot(at, which) if at >= NAMENODES => Some(Fault::Rot(at, which)),
+            _ => None,
+        });
         let mut group = Group::start_with(world, NAMENODES, self.datanodes, self.reads).await?;
         group.made_again = self.made_again;
         let io = group.user("user")?;
@@ -124,6 +130,12 @@ impl Run {
         }
         let more = shared.errors.load(Ordering::Relaxed) - errors;
         ensure!(more == 0, "{more} operations failed in the calm");
+        // The fault period ends before the first segment is written.
+        if let Some(fault) = corrupts_replicas {
+            io.sleep(PACKED_AFTER).await;
+            group.inject(fault);
+            io.sleep(Duration::from_secs(1)).await;
+        }
         check_histories(world, &shared, &group).await?;
         group.until_repaired().await?;
         group.settle().await
