@@ -11,7 +11,7 @@ use boomfs_namenode::rules;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
 use overlog::{CompileOptions, Row, Sources, Value, compile};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 
 pub fn s(text: &str) -> Value {
@@ -253,18 +253,21 @@ impl Driver {
 
     /// One run, and one for each batch that comes of it.
     pub fn run(&mut self, inputs: Vec<(RelId, Row)>) {
-        let mut todo = vec![inputs];
-        while let Some(inputs) = todo.pop() {
+        let mut todo = VecDeque::from([inputs]);
+        while let Some(inputs) = todo.pop_front() {
             let decides = inputs.iter().any(|(rel, _)| *rel == self.rel("decided"));
             let time = self.time();
             let output = self.node.run(inputs, time).unwrap();
             if decides {
                 self.ticks = output.ticks;
             }
-            for batch in self.take(output) {
+            let batches = self.take(output);
+            // A decided batch takes several ticks, and each can start a background job.
+            assert!(decides || batches.len() <= 1, "one batch a run");
+            for batch in batches {
                 self.slot += 1;
                 self.log.push(batch.clone());
-                todo.push(vec![self.row("decided", vec![i(self.slot), batch])]);
+                todo.push_back(vec![self.row("decided", vec![i(self.slot), batch])]);
             }
         }
     }
@@ -294,12 +297,10 @@ impl Driver {
             let name = self.program.relation(rel).name.clone();
             self.sent.push((name, vec![Value::addr("server")]));
         }
-        let batches: Vec<Value> = proposed
+        proposed
             .into_iter()
             .map(|(_, row)| row.values()[0].clone())
-            .collect();
-        assert!(batches.len() <= 1, "one batch a run");
-        batches
+            .collect()
     }
 
     /// What these inputs make the leader propose, without deciding it: the commands.
@@ -307,6 +308,7 @@ impl Driver {
         let time = self.time();
         let output = self.node.run(inputs, time).unwrap();
         let batches = self.take(output);
+        assert!(batches.len() <= 1, "one batch a run");
         batches
             .first()
             .and_then(Value::as_list)
