@@ -63,13 +63,17 @@ fn last_written_page_is_read_without_a_datanode() -> Result<()> {
     // The kernel keeps the first page, and not the second, which is not full.
     let written = "0123456789".repeat(500);
     fs::write(&file, &written)?;
+    // A page in a pipe can be invalidated, but not reclaimed.
+    let (_reader, pipe) = std::io::pipe()?;
+    rustix::fs::sendfile(&pipe, File::open(&file)?, None, 1)?;
     // No open during the background close may take its commit for another mount's change and drop the first page.
     let began = Instant::now();
-    loop {
+    for closed in 2.. {
         let _open = File::open(&file)?;
         let stats = boomfs_fuse_mount::stats(&here)?;
         let releases = stats.calls.get(&Call::Release);
-        if stats.traffic.undecided == 0 && releases.is_some_and(|all| all.waiting() == 0) {
+        // Another test's child can inherit the writer's descriptor, which delays its release beyond later ones.
+        if stats.traffic.undecided == 0 && releases.is_some_and(|all| all.answered() == closed) {
             break;
         }
         ensure!(began.elapsed() < MINUTE, "the close does not finish");
