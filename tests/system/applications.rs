@@ -131,6 +131,12 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
     env.sh(&env.path("."), "chmod 755 .")?;
     let mut workloads = launch(&env, "run", None)?;
     let launched = Instant::now();
+    let has_reclaimed = |mount: &Process| {
+        mount
+            .stderr()
+            .iter()
+            .any(|line| line.contains("was reclaimed"))
+    };
     let mut work = || {
         await_progress(&mut workloads)?;
         env.sh(&env.path("state"), "for d in *; do touch $d/start; done")?;
@@ -149,6 +155,14 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
             inject(&mut cluster, &mounts[0], fault, numbers.below(3) as usize)?;
             await_progress(&mut workloads)?;
         }
+        // An election during an outage restarts the session's timeout. A longer outage would make calls time out.
+        for _ in 0..3 {
+            if !has_reclaimed(&mounts[0]) {
+                inject(&mut cluster, &mounts[0], Fault::CutMount, 0)?;
+                await_progress(&mut workloads)?;
+            }
+        }
+        ensure!(has_reclaimed(&mounts[0]), "no outage has ended the session");
         env.sh(&env.path("state"), "for d in *; do touch $d/stop; done")?;
         await_success(&mut workloads)
     };
@@ -161,11 +175,6 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
             .unwrap_or_default();
         format!("{:#?}\n{stats}", mounts.each_ref().map(Process::stderr))
     })?;
-    let log = mounts[0].stderr();
-    ensure!(
-        log.iter().any(|line| line.contains("was reclaimed")),
-        "{log:#?}"
-    );
     println!(
         "{:.0?}: {:?}",
         launched.elapsed(),
