@@ -118,6 +118,7 @@ pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
 pub(crate) struct OpenMode {
     /// `O_WRONLY` or `O_RDWR`.
     pub write: bool,
+    pub write_only: bool,
     pub append: bool,
     pub truncate: bool,
     pub exclusive: bool,
@@ -132,6 +133,7 @@ impl OpenMode {
         let set = |flag: OFlags| flags.0.cast_unsigned() & flag.bits() != 0;
         OpenMode {
             write: flags.acc_mode() != OpenAccMode::O_RDONLY,
+            write_only: flags.acc_mode() == OpenAccMode::O_WRONLY,
             append: set(OFlags::APPEND),
             truncate: set(OFlags::TRUNC),
             exclusive: set(OFlags::EXCL),
@@ -246,6 +248,7 @@ mod tests {
             open(OFlags::WRONLY | OFlags::APPEND | OFlags::SYNC),
             OpenMode {
                 write: true,
+                write_only: true,
                 append: true,
                 sync: true,
                 sync_time: true,
@@ -262,6 +265,7 @@ mod tests {
             ),
             OpenMode {
                 write: true,
+                write_only: true,
                 truncate: true,
                 exclusive: true,
                 sync: true,

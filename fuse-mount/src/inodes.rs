@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// SQLite's WAL index. Each connection locks it, and maps it only later.
 const SHARED_MEMORY_SUFFIX: &[u8] = b"-shm";
+/// The kernel applies only one of several concurrent replies. A reply counts as concurrent with those of this period.
+const REPLY_OVERLAP: Duration = Duration::from_secs(1);
 
 /// The attributes that reveal a change to a file's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +68,7 @@ struct Inode {
     outdated: u64,
     /// The value of `outdated` at the start of the last completed invalidation.
     invalidated: u64,
-    /// The file has been read, or opened only for reading, at some time.
+    /// The file has been read, or opened for reading, at some time.
     was_read: bool,
     /// When the kernel last read into its page cache.
     filled: Option<Instant>,
@@ -84,6 +86,8 @@ struct Inode {
     plain: Option<Instant>,
     /// When its attributes were last read from the NameNode, or it was last open.
     confirmed: Option<Instant>,
+    /// When its attributes were last sent to the kernel, or it was last open.
+    active: Option<Instant>,
     /// It is a regular file whose last attributes had one link.
     has_one_link: bool,
     /// This mount has removed its last name, and keeps it alive until the kernel forgets it.
@@ -133,11 +137,14 @@ impl Inode {
 
     fn record_size(&mut self, attr: &Attr, is_writer: bool) {
         let now = Instant::now();
+        let active = self.active.replace(now);
         let idle_for = match self.opens {
-            0 => self.confirmed.map_or(Duration::MAX, |at| now - at),
+            0 => active.map_or(Duration::MAX, |at| now - at),
             _ => Duration::ZERO,
         };
-        if is_writer || !self.would_expose_padding(attr) {
+        // A read in progress must notice the size that comes with new permissions.
+        let has_precedence = self.opens > 0 && !self.has_permissions_of(attr);
+        if is_writer || has_precedence || idle_for >= REPLY_OVERLAP {
             self.size.raised(attr.size, now);
         }
         self.size.offered(attr.size, idle_for, now);
@@ -168,7 +175,7 @@ fn is_current(cached: u64, contents: u64, turn: Option<LeasePeriod>) -> bool {
 pub(crate) struct OpenAdvice {
     /// The cached pages are current.
     pub keep_cache: bool,
-    /// The cached attributes are stale.
+    /// The cached attributes may be stale.
     pub forget_attributes: bool,
 }
 
@@ -322,7 +329,7 @@ impl Inodes {
         })
     }
 
-    /// A program has opened a file only for reading.
+    /// A program has opened a file for reading.
     pub(crate) fn will_read(&self, ino: Ino) {
         self.with(|table| table.entry(ino).or_default().was_read = true);
     }
@@ -489,7 +496,9 @@ impl Inodes {
             let inode = table.entry(ino).or_default();
             let advice = OpenAdvice {
                 keep_cache: fresh || inode.holds(version.contents, turn),
-                forget_attributes: inode.told.is_some_and(|told| told != version),
+                forget_attributes: inode
+                    .told
+                    .is_some_and(|told| told != version || inode.size.min() < version.size),
             };
             inode.data = Some(version.contents);
             inode.told = Some(version);
@@ -510,6 +519,7 @@ impl Inodes {
                     inode.invalidated = inode.outdated;
                 }
                 inode.confirmed = Some(Instant::now());
+                inode.active = inode.confirmed;
             }
             drop_unused(table, ino);
         });

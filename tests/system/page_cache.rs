@@ -4,12 +4,12 @@ use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_tests::{Mounts, eventually};
 use rustix::fs::{AtFlags, StatxFlags, statx};
-use std::fs::{self, File};
+use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::panic::resume_unwind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -248,23 +248,35 @@ fn concurrent_listings_do_not_end_a_read_early() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     let mounts = Mounts::start(&env, 1, 1)?;
-    let ([here, there], dir) = (mounts.files("log"), mounts.place(1)?);
-    fs::write(&here, "")?;
-    while_repeating(&[&|| Ok(list(dir)?)], || {
-        for round in 1..=200 {
-            File::options()
-                .append(true)
-                .open(&here)?
-                .write_all(&[1; 100])?;
-            let read = read_without_fstat(&there)?;
-            ensure!(
-                read == vec![1; 100 * round],
-                "round {round}: {} bytes",
-                read.len()
-            );
+    let append_and_read = |[here, there]: [PathBuf; 2], options: &OpenOptions| {
+        fs::create_dir(&here)?;
+        fs::write(here.join("log"), "")?;
+        let stat_all = || -> Result<()> {
+            Ok(fs::read_dir(&there)?.try_for_each(|entry| entry?.metadata().map(drop))?)
+        };
+        while_repeating(&[&|| Ok(list(&there)?), &stat_all, &stat_all], || {
+            for round in 1..=200 {
+                File::options()
+                    .append(true)
+                    .open(here.join("log"))?
+                    .write_all(&[1; 100])?;
+                let mut read = [0; 32768];
+                let length = options.open(there.join("log"))?.read_at(&mut read, 0)?;
+                ensure!(
+                    read[..length] == vec![1; 100 * round],
+                    "round {round} with {options:?}: {length} bytes"
+                );
+            }
+            Ok(())
+        })
+    };
+    std::thread::scope(|threads| {
+        for mode in ["r", "r+", "a+"] {
+            let (dirs, mut options) = (mounts.files(mode), File::options());
+            options.read(true).write(mode == "r+").append(mode == "a+");
+            threads.spawn(move || append_and_read(dirs, &options).unwrap());
         }
-        Ok(())
-    })?;
+    });
     mounts.stop()
 }
 

@@ -71,6 +71,21 @@ fn pages_are_kept_only_over_opens_of_one_version() {
     assert_eq!(open(&inodes, version(2, 1), false), advice(true, false));
 }
 
+#[test]
+fn a_size_that_the_kernel_may_have_ignored_is_requested_again_after_open() {
+    let inodes = Inodes::default();
+    // A row of an old listing, and a concurrent lookup.
+    inodes.record_reply(&attr(1, 10), true, None);
+    inodes.backdate(INO, Instant::now() - 2 * REPLY_OVERLAP);
+    inodes.record_reply(&attr(2, 20), true, None);
+    assert_eq!(open(&inodes, version(2, 20), false), advice(false, true));
+    inodes.will_read(INO);
+    assert!(inodes.would_expose_padding(&attr(2, 20)));
+
+    inodes.kernel_extended(INO, 20);
+    assert_eq!(open(&inodes, version(2, 20), false), advice(true, false));
+}
+
 fn turn(begun: u64, contents: u64) -> LeasePeriod {
     LeasePeriod { begun, contents }
 }

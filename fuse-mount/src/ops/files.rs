@@ -113,8 +113,10 @@ impl State {
             self.publish_growth(file, &attr).await;
         }
         let flags = self.open_flags(file, &attr, truncate, turn).await;
-        if only_reads && turn.is_none() {
+        if !file.opened.write_only && turn.is_none() {
             self.inodes.will_read(file.ino);
+        }
+        if only_reads && turn.is_none() {
             file.reader.use_prefetched(attr.contents);
         }
         Ok(flags)

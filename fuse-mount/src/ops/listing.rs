@@ -290,9 +290,9 @@ impl State {
         if row.dot {
             return (file_attr(row.attr), Duration::ZERO);
         }
+        let _update = InodeUpdate::begin(&self.inodes, row.attr.ino).await;
         // The kernel must not keep attributes that are older than those it had.
         let is_outdated = self.inodes.has_newer(row.attr.ino, fetched);
-        let _update = InodeUpdate::begin(&self.inodes, row.attr.ino).await;
         let is_unsafe = is_outdated
             && (self.inodes.is_superseded(row.attr) || self.would_expose_padding(row.attr));
         let (attr, ttl) = match is_unsafe {
