@@ -261,11 +261,13 @@ fn concurrent_listings_do_not_end_a_read_early() -> Result<()> {
                     .open(here.join("log"))?
                     .write_all(&[1; 100])?;
                 let mut read = [0; 32768];
-                let length = options.open(there.join("log"))?.read_at(&mut read, 0)?;
+                let mut reader = options.open(there.join("log"))?;
+                let length = reader.read(&mut read)?;
                 ensure!(
                     read[..length] == vec![1; 100 * round],
                     "round {round} with {options:?}: {length} bytes"
                 );
+                ensure!(reader.read(&mut read)? == 0, "round {round}: extra bytes");
             }
             Ok(())
         })
