@@ -7,7 +7,7 @@ mod query;
 mod remote_path;
 pub mod token;
 
-pub use engine::{EngineFlag, EngineMix, default_engine};
+pub use engine::EngineFlag;
 pub use query::QueryFlags;
 pub use remote_path::RemotePath;
 

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use overlog::ir::{Fact, RelId, Source};
-use overlog::node::{DataflowStatistics, Node};
+use overlog::node::{DataflowStatistics, Node, OperatorStatistics};
 use overlog::oneshot::{self, Evaluation, Settings};
 use overlog::plan::graph::reads_through;
 use overlog::{Host, Limits, Prepared, Selection, Status};
@@ -21,7 +21,10 @@ pub(crate) fn relations(
 /// Checks a query against the program of a node.
 pub(crate) fn prepare(node: &Node, source: &Source) -> Result<Prepared> {
     let host = Host {
-        sources: &[("dataflows", DataflowStatistics::DECLARATION)],
+        sources: &[
+            ("dataflows", DataflowStatistics::DECLARATION),
+            ("operators", OperatorStatistics::DECLARATION),
+        ],
         functions: &[],
     };
     let program = oneshot::on_demand_part(node.program());
@@ -32,12 +35,18 @@ pub(crate) fn prepare(node: &Node, source: &Source) -> Result<Prepared> {
                 .for_each(|own| own.name.clone_from(&source.name));
             errors
         })?;
-    let read = reads_through(&query.program, &query.rule.body);
-    let rel = query.program.find(DataflowStatistics::RELATION);
-    if let Some(rel) = rel.filter(|rel| read.contains(rel)) {
-        let rows = node.dataflow_statistics().into_iter().map(|d| d.row());
+    for rel in reads_through(&query.program, &query.rule.body) {
+        let rows: Vec<_> = match query.program.relation(rel).name.as_str() {
+            DataflowStatistics::RELATION => {
+                node.dataflow_statistics().iter().map(|d| d.row()).collect()
+            }
+            OperatorStatistics::RELATION => {
+                node.operator_statistics().iter().map(|o| o.row()).collect()
+            }
+            _ => continue,
+        };
         let facts = &mut Arc::make_mut(&mut query.program).facts;
-        facts.extend(rows.map(|row| Fact { rel, row }));
+        facts.extend(rows.into_iter().map(|row| Fact { rel, row }));
     }
     Ok(query)
 }

@@ -1,8 +1,8 @@
-//! Compares create and lookup in the NameNode's rules, compiled and as dataflows, with the same logic on
+//! Compares create and lookup in the NameNode's rules, generated and interpreted, with the same logic on
 //! hash maps, in batches of 1, 16 and 256. An argument such as `create/256` selects one case.
 //!
 //! `BOOMFS_BENCH_FILES` sets the number of files (default one million), `BOOMFS_BENCH_ROUNDS` the batches per case
-//! (default 1,000), and `BOOMFS_BENCH_ENGINES` the engines (default `compiled,dataflow`).
+//! (default 1,000), and `BOOMFS_BENCH_ENGINES` the rule bodies (default `generated,interpreted`).
 
 use anyhow::Result;
 use boomfs_benches::measure::{machine, median, resident, timed, us};
@@ -38,8 +38,8 @@ fn main() -> Result<()> {
     );
     let planned = Planned::new(Arc::new(boomfs_namenode::rules::program()?))?;
     let engines = settings::engines(vec![
-        ("compiled", Engine::Compiled.attach(planned.clone())),
-        ("dataflow", Engine::Dataflow.attach(planned)),
+        ("generated", Engine::default().attach(planned.clone())),
+        ("interpreted", planned),
     ])?;
     let loaded = engines
         .iter()
@@ -83,7 +83,7 @@ fn main() -> Result<()> {
     }
     for Candidate { name, rules, .. } in &candidates {
         println!(
-            "{name}: ticks in which compiled rules bailed out: {:?}",
+            "{name}: rules that generated code left to the interpreter: {:?}",
             rules.given_up()
         );
     }

@@ -261,7 +261,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Ticks that fell back from compiled rules to dataflows, by rule.
+    /// How often generated code has left each rule to the interpreter.
     pub fn given_up(&self) -> std::collections::BTreeMap<&str, u64> {
         self.node.given_up()
     }

@@ -4,7 +4,7 @@ mod partition;
 mod releases;
 
 use crate::disk::Disk;
-use crate::engines::{self, Engines};
+use crate::engines::Engines;
 use crate::hosts::{Hosts, Links};
 use crate::{Port, Process, eventually, identify};
 use anyhow::{Context, Result, bail};
@@ -89,8 +89,6 @@ struct Node {
     name: String,
     binary: PathBuf,
     args: Vec<String>,
-    /// The `--engine` flag of a NameNode.
-    engine: Option<String>,
     addr: String,
     /// Reserves the port while the process is down.
     _port: Option<Port>,
@@ -121,7 +119,6 @@ impl Running {
 /// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     plan: Plan,
-    engines: Engines,
     namenodes: Vec<Node>,
     datanodes: Vec<Node>,
     gateways: Vec<Node>,
@@ -137,20 +134,20 @@ pub struct Cluster {
 impl Cluster {
     /// Bootstraps the first NameNode, adds the others, and starts the DataNodes.
     pub fn start(plan: &Plan) -> Result<Cluster> {
-        Cluster::start_on(plan, &Engines::default())
+        Cluster::start_with(plan, None)
     }
 
-    /// Like [`Cluster::start`], on these engines. A NameNode keeps its engine when it is restarted or replaced.
-    pub fn start_on(plan: &Plan, engines: &Engines) -> Result<Cluster> {
-        Cluster::start_with(plan, engines, None)
+    /// Like [`Cluster::start`].
+    #[deprecated(note = "there is one engine")]
+    pub fn start_on(plan: &Plan, _: &Engines) -> Result<Cluster> {
+        Cluster::start(plan)
     }
 
-    /// Like [`Cluster::start_on`]. With `testbed`, each node has its own host and disk.
-    pub fn start_with(plan: &Plan, engines: &Engines, testbed: Option<Links>) -> Result<Cluster> {
+    /// Like [`Cluster::start`]. With `testbed`, each node has its own host and disk.
+    pub fn start_with(plan: &Plan, testbed: Option<Links>) -> Result<Cluster> {
         let links = testbed.or(plan.namespaces.then(Links::default));
         let mut cluster = Cluster {
             plan: plan.clone(),
-            engines: engines.clone(),
             namenodes: Vec::new(),
             datanodes: Vec::new(),
             gateways: Vec::new(),
@@ -274,7 +271,6 @@ impl Cluster {
             name,
             binary: self.plan.binary.clone(),
             args,
-            engine: self.engines.flag(number - 1).filter(|_| kind == "namenode"),
             addr,
             _port: port,
             process: None,
@@ -298,10 +294,7 @@ impl Cluster {
         let mut command = self
             .plan
             .command_on(self.hosts.as_ref(), &node.name, binary)?;
-        let has_flag = |_: &&String| binary == self.plan.binary || engines::has_flag(binary);
-        command
-            .args(&node.args)
-            .args(node.engine.as_ref().filter(has_flag));
+        command.args(&node.args);
         Process::start(&node.name, &mut command)
     }
 

@@ -107,18 +107,18 @@ pub fn run_kill_partition<'a>(
     )
 }
 
-/// Runs any script. A cluster that the drill starts uses `engines`.
+/// Runs any script.
 ///
 /// # Errors
 /// As for the function that the script names.
 pub fn run_on<'a>(
     settings: &'a Settings,
     script: Script<'a>,
-    engines: Engines,
+    _: Engines,
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_with(settings, script, engines, None, progress, stop)
+    run_with(settings, script, None, progress, stop)
 }
 
 /// Like [`run_on`]. With `testbed`, a cluster that the drill starts has a host for each node and for the mount.
@@ -128,7 +128,6 @@ pub fn run_on<'a>(
 pub fn run_with<'a>(
     settings: &'a Settings,
     script: Script<'a>,
-    engines: Engines,
     testbed: Option<Links>,
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
@@ -136,7 +135,6 @@ pub fn run_with<'a>(
     run_script(
         settings,
         script,
-        engines,
         testbed,
         Box::new(progress),
         Box::pin(stop),
@@ -186,25 +184,23 @@ type Progress<'a> = Box<dyn FnMut(&str) + 'a>;
 fn run_script<'a>(
     settings: &'a Settings,
     script: Script<'a>,
-    engines: Engines,
     testbed: Option<Links>,
     progress: Progress<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, script, engines, testbed, progress, stop))
+    Box::pin(drive(settings, script, testbed, progress, stop))
 }
 
 async fn drive(
     settings: &Settings,
     script: Script<'_>,
-    engines: Engines,
     testbed: Option<Links>,
     mut progress: Progress<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
     script.check(settings)?;
     // Not cancellable: that would leak a starting process.
-    let mut target = start(settings, engines, testbed).await?;
+    let mut target = start(settings, testbed).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
     }
@@ -357,7 +353,7 @@ async fn unless_stopped<T>(
 }
 
 /// Starts a cluster, unless an existing one was specified.
-async fn start(settings: &Settings, engines: Engines, testbed: Option<Links>) -> Result<Target> {
+async fn start(settings: &Settings, testbed: Option<Links>) -> Result<Target> {
     if let Some(given) = &settings.given {
         return Ok(Target::Given(given.clone()));
     }
@@ -372,7 +368,7 @@ async fn start(settings: &Settings, engines: Engines, testbed: Option<Links>) ->
         .iter()
         .any(|s| s.needs_gateways());
     let starting = tokio::task::spawn_blocking(move || {
-        let mut cluster = Cluster::start_with(&plan, &engines, testbed)?;
+        let mut cluster = Cluster::start_with(&plan, testbed)?;
         if needs_gateways {
             (0..GATEWAYS).try_for_each(|_| cluster.add_gateway())?;
         }

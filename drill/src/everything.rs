@@ -75,7 +75,7 @@ pub struct Settings {
     pub namenodes: usize,
     /// The default replication factor.
     pub replication: u32,
-    /// The engines of the NameNodes in [`run_processes`].
+    /// Has no effect.
     pub engines: Engines,
     /// In [`run_processes`], gives each node and client its own host, with these links.
     pub testbed: Option<Links>,
@@ -154,12 +154,7 @@ pub async fn run_processes(
     progress: impl Fn(&str) + 'static,
     stop: impl Future<Output = &'static str>,
 ) -> Result<Summary> {
-    let testbed = Processes::new(
-        plan,
-        settings.engines.clone(),
-        settings.testbed,
-        Box::new(progress),
-    )?;
+    let testbed = Processes::new(plan, settings.testbed, Box::new(progress))?;
     tokio::select! {
         biased;
         why = stop => bail!("stopped by {why}"),

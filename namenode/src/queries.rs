@@ -13,7 +13,7 @@ mod regexes;
 use overlog::ast::Item;
 use overlog::catalog::{self, Catalog};
 use overlog::ir::{Fact, Program, RelId, RelKind, Relation};
-use overlog::node::{DataflowStatistics, Node};
+use overlog::node::{DataflowStatistics, Node, OperatorStatistics};
 use overlog::parser::parse_script;
 use overlog::plan::graph::reads_through;
 use overlog::{Function, Host, Prepared, Selection, Value, prepare_query};
@@ -52,6 +52,7 @@ fn compile(
     let mut sources = vec![
         ("catalog", catalog::DECLARATIONS),
         ("dataflows", DataflowStatistics::DECLARATION),
+        ("operators", OperatorStatistics::DECLARATION),
         ("queries/host.olg", include_str!("queries/host.olg")),
     ];
     // A server can run other rules than the filesystem's.
@@ -153,6 +154,9 @@ pub fn prepare(
                 "sys_memory" => Some(memory(node)),
                 DataflowStatistics::RELATION => {
                     Some(node.dataflow_statistics().iter().map(|d| d.row()).collect())
+                }
+                OperatorStatistics::RELATION => {
+                    Some(node.operator_statistics().iter().map(|o| o.row()).collect())
                 }
                 _ => accounts
                     .rows(name)

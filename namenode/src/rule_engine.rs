@@ -1,14 +1,14 @@
-//! The choice of how a NameNode evaluates its event rules.
+//! The released choice between two engines, which has no effect.
 
 use overlog::node::Planned;
 
-/// How a NameNode evaluates its event rules. The engines give identical results, so a cluster may mix them.
+/// Both values mean the same: a dataflow whose operators run generated code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Engine {
-    /// As Rust code that was generated from the built-in rules. Any other program runs as dataflows.
-    #[default]
+    /// `--engine compiled`.
     Compiled,
-    /// As differential dataflows.
+    /// `--engine dataflow`.
+    #[default]
     Dataflow,
 }
 
@@ -21,21 +21,8 @@ impl Engine {
         }
     }
 
-    /// Makes a program run on this engine.
+    /// Attaches the generated code if the program is the NameNode's.
     pub fn attach(self, planned: Planned) -> Planned {
-        // Both engines need the compiled rules to agree on which runs exceed a limit.
-        let planned = planned.compiled(&boomfs_rules::COMPILED);
-        match self {
-            Engine::Compiled => planned,
-            Engine::Dataflow => planned.dataflow(),
-        }
-    }
-
-    /// The engine that runs a program.
-    pub(crate) fn of(planned: &Planned) -> Engine {
-        match planned.is_dataflow() {
-            true => Engine::Dataflow,
-            false => Engine::Compiled,
-        }
+        planned.compiled(&boomfs_rules::COMPILED)
     }
 }

@@ -1,7 +1,6 @@
 //! The built-in rules.
 
 use crate::mutant::{Mutant, active_mutant, next_level};
-use crate::rule_engine::Engine;
 use crate::store::record::supported_level;
 use overlog::api::RunError;
 use overlog::ast::{Item, Rule};
@@ -81,7 +80,7 @@ pub fn text() -> String {
 /// # Errors
 /// A rule cannot be planned.
 pub fn planned(program: Program) -> Result<Planned, RunError> {
-    Ok(Engine::Compiled.attach(Planned::new(Arc::new(program))?))
+    Ok(Planned::new(Arc::new(program))?.compiled(&boomfs_rules::COMPILED))
 }
 
 /// The checked program that a NameNode runs.
@@ -123,7 +122,7 @@ mod tests {
         assert!(super::planned(program().unwrap()).unwrap().is_compiled());
     }
 
-    /// Otherwise NameNodes could disagree on whether a slot exceeds the row limit.
+    /// Otherwise NameNodes before rule level 3 could disagree on whether a slot exceeds the row limit.
     #[test]
     fn recursion_among_events_is_linear() {
         let program = program().unwrap();

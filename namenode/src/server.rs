@@ -108,22 +108,23 @@ impl Server {
         config: Config,
         queries: QueryOptions,
     ) -> Result<Server, ServerError> {
-        Server::start_on(io, config, queries, Engine::default()).await
+        let mut rule_set = RuleSet::own()?;
+        rule_set.queries = queries;
+        Server::start_with(io, config, rule_set).await
     }
 
-    /// Like [`Server::start_with_options`], on this engine.
+    /// Like [`Server::start_with_options`].
     ///
     /// # Errors
     /// As [`Server::start`].
+    #[deprecated(note = "there is one engine")]
     pub async fn start_on(
         io: Io,
         config: Config,
         queries: QueryOptions,
-        engine: Engine,
+        _: Engine,
     ) -> Result<Server, ServerError> {
-        let mut rule_set = RuleSet::own(engine)?;
-        rule_set.queries = queries;
-        Server::start_with(io, config, rule_set).await
+        Server::start_with_options(io, config, queries).await
     }
 
     async fn start_with(io: Io, config: Config, rule_set: RuleSet) -> Result<Server, ServerError> {
@@ -139,19 +140,16 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_local(io: Io, config: Config) -> Result<Server, ServerError> {
-        Server::start_local_on(io, config, Engine::default()).await
+        Server::start_local_with(io, config, RuleSet::own()?).await
     }
 
-    /// Like [`Server::start_local`], on this engine.
+    /// Like [`Server::start_local`].
     ///
     /// # Errors
     /// As [`Server::start`].
-    pub async fn start_local_on(
-        io: Io,
-        config: Config,
-        engine: Engine,
-    ) -> Result<Server, ServerError> {
-        Server::start_local_with(io, config, RuleSet::own(engine)?).await
+    #[deprecated(note = "there is one engine")]
+    pub async fn start_local_on(io: Io, config: Config, _: Engine) -> Result<Server, ServerError> {
+        Server::start_local(io, config).await
     }
 
     async fn start_local_with(
@@ -337,10 +335,6 @@ async fn serve(
     let mut ready = Some(ready);
     let metrics = Arc::new(Metrics::default());
     let addr = listener.local_addr();
-    tracing::info!(
-        "the NameNode on {addr} uses the {} engine",
-        Engine::of(&rule_set.planned).name()
-    );
     let result = loop {
         let booted = match boot::boot(&io, &config, &rule_set, &addr, &metrics, &background).await {
             Ok(booted) => booted,

@@ -24,7 +24,8 @@ pub struct Options {
     pub replicated_changes: bool,
     /// The maximum number of ticks in a run.
     pub max_ticks: u64,
-    /// The maximum number of rows that event rules may read or derive in a tick.
+    /// The maximum number of rows that event rules may read or derive in a tick. If all inputs of a run are events by
+    /// which tables are replicated, it limits only the distinct rows of each recursion.
     pub max_rows: u64,
     /// The iteration limit for recursive kept views.
     pub max_rounds: u64,
@@ -133,6 +134,20 @@ impl RunError {
     pub(crate) fn input(relation: &Relation, reason: impl Into<String>) -> RunError {
         let (event, reason) = (relation.name.clone(), reason.into());
         RunError::Input { event, reason }
+    }
+
+    /// The rules and the message to report for a run that has succeeded without its local rules.
+    #[cfg(feature = "engine")]
+    pub(crate) fn into_local_failure(self) -> (String, String) {
+        let (rules, cause) = match self {
+            RunError::Limit { limit, rules } => (rules, format!("exceeded the limit of {limit}")),
+            RunError::View { rule, reason } | RunError::Plan { rule, reason } => (rule, reason),
+            RunError::Input { event, reason } => (event, reason),
+        };
+        (
+            rules,
+            format!("{cause}; the run has changed only replicated tables"),
+        )
     }
 
     pub(crate) fn plan(rule: &str, reason: impl Into<String>) -> RunError {

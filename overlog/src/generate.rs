@@ -1,19 +1,20 @@
-//! Compiles event rules to Rust, for use in a build script. It emits a function for each rule, from the dataflow engine's
-//! plans. The generated code uses the `compiled` module. Events become typed rows in an arena that lasts for one tick.
+//! Compiles event rules to Rust, for use in a build script: a module for each region, with a function for each stage.
+//! The generated code uses the `compiled` module. Events become typed rows in an arena that lasts for a region's step.
 
-mod conditions;
 mod expr;
 mod function;
 mod head;
 mod on_demand;
 mod plans;
+mod regions;
 mod stages;
 mod types;
 
 use crate::api::RunError;
 use crate::ir::{FnId, Program, RelId, Relation};
+use crate::plan::regions::Regions;
 use crate::plan::{Schedule, fingerprint};
-use plans::{Plans, add};
+use plans::Plans;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use types::{Ty, row_type, shape_name, shape_type};
@@ -35,16 +36,22 @@ pub fn rust(program: &Program) -> Result<String, RunError> {
     };
     plans.functions = plans.functions_of();
     let mut out = String::from(HEAD);
-    plans.stages(&mut out);
-    plans.events(&mut out);
+    let mut regions = String::new();
+    for (number, region) in Regions::new(program, &schedule).all.iter().enumerate() {
+        plans.region(number, region, &mut out);
+        regions += &format!("{number} => Some(start::<g{number}::Events>(t)), ");
+    }
     plans.on_demand(&mut out)?;
     let print = fingerprint(program);
-    out.push_str(&TAIL.replace("FINGERPRINT", &format!("{print:#x}")));
+    out.push_str(
+        &TAIL
+            .replace("REGIONS", &regions)
+            .replace("FINGERPRINT", &format!("{print:#x}")),
+    );
     Ok(out)
 }
 
-const HEAD: &str = "use overlog::Row;
-use overlog::compiled::*;
+const HEAD: &str = "use overlog::compiled::*;
 use overlog::ir::Type;
 
 type Run = Option<()>;
@@ -55,14 +62,8 @@ macro_rules! element { ($list:ident, $at:literal) => { match $list.first[$at] { 
 ";
 
 const TAIL: &str = "
-/// Ends a call of a rule, whose head may be an event of this tick.
-fn finish(outcome: Run, rule: u32, event: Option<u32>, e: &mut Events<'_>, t: &Tables<'_>, out: &mut Effects<'_>) -> Run {
-    outcome.or_else(|| t.give_up(rule))?;
-    let rows = t.take_fired();
-    out.fired(rule, rows);
-    if let (Some(event), 1..) = (event, rows) { e.wake(event as usize); }
-    Some(())
-}
+#[inline(never)]
+fn start<'t, T: Default>(t: &'t Tables<'_>) -> &'t mut T { t.arena.alloc_with(T::default) }
 
 pub static RULES: Compiled = Compiled;
 
@@ -72,33 +73,11 @@ pub struct Compiled;
 impl Rules for Compiled {
     fn fingerprint(&self) -> u64 { FINGERPRINT }
 
-    fn tick<'t>(&self, t: &'t Tables<'_>, inputs: &'t Inputs, out: &mut Effects<'_>) -> Run {
-        self.tick_without(&[], t, inputs, out)
+    fn region<'t>(&self, number: usize, t: &'t Tables<'_>) -> Option<&'t mut dyn Region<'t>> {
+        match number { REGIONS_ => None }
     }
-}
 
-impl Compiled {
-    /// Runs a tick without the rules whose numbers are marked, so that a test can take their place.
-    pub fn tick_without<'t>(&self, skipped: &[bool], t: &'t Tables<'_>, inputs: &'t Inputs, out: &mut Effects<'_>) -> Run {
-        // The arena owns all event storage.
-        let mut events = std::mem::ManuallyDrop::new(Events::default());
-        for (rel, rows) in inputs {
-            events.input(t, rel.0, rows)?;
-            events.wake(rel.0 as usize);
-        }
-        while let Some(stage) = events.agenda.pop() {
-            let (function, rule, event) = STAGES[stage];
-            if skipped.get(rule as usize) != Some(&true) {
-                finish(function(&mut events, t, out), rule, event, &mut events, t, out)?;
-            }
-        }
-        for rel in out.wanted() {
-            if events.agenda.is_filled(rel.0 as usize) {
-                events.observe(*rel, out);
-            }
-        }
-        Some(())
-    }
+    fn tick<'t>(&self, _: &'t Tables<'_>, _: &'t Inputs, _: &mut Effects<'_>) -> Run { None }
 }
 ";
 
@@ -150,33 +129,7 @@ impl<'p> Plans<'p> {
             ),
             out,
         );
-        add(out, format_args!("\n/// {name}\ntype {row} = {shape};\n"));
-    }
-
-    /// Emits the functions that convert the rows of an event from and to packed rows.
-    fn conversions(&self, rel: RelId, out: &mut String) {
-        let relation = self.program.relation(rel);
-        let (name, shape) = (shape_name(relation), shape_type(relation));
-        let columns = 0..relation.columns.len();
-        let taken: String = columns
-            .clone()
-            .map(|c| format!("c{c}: {}(&mut p), ", self.column(rel, c).take()))
-            .collect();
-        let packed: String = columns.map(|c| format!("w.pack(r.c{c}); ")).collect();
-        let functions = format!(
-            "
-#[inline(never)]
-fn input_{name}<'t>(to: &mut Rows<'t, {shape}>, rows: &'t std::collections::BTreeSet<Row>, t: &'t Tables<'_>) {{
-    for row in rows {{ let mut p = row.as_bytes(); to.push({name} {{ {taken}}}, t); }}
-}}
-
-#[inline(never)]
-fn observe_{name}<'t>(rows: &Rows<'t, {shape}>, rel: overlog::ir::RelId, out: &mut Effects<'_>) {{
-    for r in rows.all() {{ let mut w = out.row(64); {packed}out.observe(rel, w); }}
-}}
-"
-        );
-        self.once(functions, out);
+        self.once(format!("\n/// {name}\ntype {row} = {shape};\n"), out);
     }
 
     /// The name of the function that extracts the key of an event's hash index.
@@ -184,72 +137,5 @@ fn observe_{name}<'t>(rows: &Rows<'t, {shape}>, rel: overlog::ir::RelId, out: &m
         let columns = self.event_indexes(rel).get(index).into_iter().flatten();
         let columns: String = columns.map(|c| format!("_{c}")).collect();
         format!("key_{}{columns}", shape_name(self.program.relation(rel)))
-    }
-
-    /// Emits the row types of events and their conversions from and to packed rows.
-    fn events(&self, out: &mut String) {
-        let (mut fields, mut input, mut observe) = (String::new(), String::new(), String::new());
-        for (id, relation) in self.relations().filter(|(_, r)| r.is_event()) {
-            let at = id.0;
-            let row = row_type(id, relation);
-            self.row(id, out);
-            self.conversions(id, out);
-            add(&mut fields, format_args!("    r{at}: Rows<'t, {row}>,\n"));
-            for (x, key) in self.event_indexes(id).iter().enumerate() {
-                if !self.event_indexes_used.borrow().contains(&(id, x)) {
-                    continue;
-                }
-                let values: String = key.iter().map(|c| format!("r.c{c}, ")).collect();
-                let key: String = key
-                    .iter()
-                    .map(|c| format!("{}, ", self.column(id, *c).rust()))
-                    .collect();
-                let (function, shape) = (self.key_function(id, x), shape_type(relation));
-                self.once(
-                    format!("fn {function}<'t>(r: &{shape}) -> ({key}) {{ ({values}) }}\n"),
-                    out,
-                );
-                add(
-                    &mut fields,
-                    format_args!("    i{at}_{x}: Index<'t, ({key})>,\n"),
-                );
-            }
-            let name = shape_name(relation);
-            add(
-                &mut input,
-                format_args!("            {at} => input_{name}(&mut self.r{at}, rows, t),\n"),
-            );
-            add(
-                &mut observe,
-                format_args!("            {at} => observe_{name}(&self.r{at}, rel, out),\n"),
-            );
-        }
-        add(
-            out,
-            format_args!(
-                "
-#[derive(Default)]
-struct Events<'t> {{
-    agenda: Agenda<WORDS, RELATIONS>,
-    examined: Examined,
-{fields}}}
-
-impl<'t> Events<'t> {{
-    fn input(&mut self, t: &'t Tables<'_>, rel: u32, rows: &'t std::collections::BTreeSet<Row>) -> Run {{
-        match rel {{
-{input}            _ => return None,
-        }}
-        Some(())
-    }}
-
-    fn observe(&self, rel: overlog::ir::RelId, out: &mut Effects<'_>) {{
-        match rel.0 {{
-{observe}            _ => {{}}
-        }}
-    }}
-}}
-"
-            ),
-        );
     }
 }

@@ -27,6 +27,8 @@ pub mod compiled;
 #[cfg(feature = "engine")]
 #[doc(hidden)]
 pub mod continuous;
+#[cfg(feature = "engine")]
+mod dataflow;
 mod definitions;
 #[doc(hidden)]
 pub mod diag;

@@ -4,67 +4,56 @@
 use crate::Digest;
 use crate::api::{Options, RunError};
 use crate::compiled::Rules;
-use crate::engine::dataflows::describe_views;
-use crate::engine::heads;
-use crate::engine::index;
+use crate::dataflow::tick::{Context, Plan};
+use crate::dataflow::{self, Dataflow};
+use crate::engine::dataflows::{describe_views, ids};
 use crate::engine::interpreter::World;
 use crate::engine::load::Loader;
-use crate::engine::rules::RuleFlows;
 use crate::engine::state::{Delta, State};
 use crate::ir::{Program, RelId, RuleId};
 use crate::packed::Row;
-use crate::plan::{Indexes, Schedule, fingerprint};
+use crate::plan::regions::Regions;
+use crate::plan::{Indexes, Schedule, fingerprint, graph};
 use crate::query::{Feeds, Garbage, Subscriptions, Tree};
 use crate::value::Value;
-use bumpalo::Bump;
-use std::cell::OnceCell;
+use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-mod output;
 mod run;
-mod strata;
 mod streams;
-mod tick;
-pub mod trace;
 
+pub use crate::dataflow::trace;
 pub use crate::engine::graph::Graph;
 pub use crate::engine::snapshot::Snapshot;
-pub use crate::engine::statistics::{Clock, DataflowStatistics};
+pub use crate::engine::statistics::{Clock, DataflowStatistics, OperatorStatistics};
 pub use crate::query::{Budget, Progress, Query, Subscription};
 
 /// A node that runs a program on differential dataflow. Not `Send`: it lives on one thread.
 pub struct Node {
     program: Arc<Program>,
-    options: Options,
-    schedule: Arc<Schedule>,
-    /// The event rules, if they were compiled.
-    rules: Option<&'static dyn Rules>,
-    /// Fallbacks from compiled rules to dataflows, counted by the rule that caused them.
-    fallbacks: BTreeMap<RuleId, u64>,
-    rule_flows: RuleFlows,
-    /// Whether dataflows run first even if there are compiled rules.
-    prefers_dataflow: bool,
+    dataflow: Dataflow,
+    /// The events by which tables are replicated.
+    log_events: BTreeSet<RelId>,
+    limits_replicated_runs: bool,
     state: Rc<State>,
     /// The view of paths that the host has declared.
     tree: Option<Tree>,
     garbage: Garbage,
     feeds: Feeds,
-    /// The snapshots that compiled rules took in this tick.
-    taken: Vec<OnceCell<index::Snapshot>>,
-    /// Storage for a tick's values and pending changes.
-    arena: Bump,
-    /// A reusable buffer for a rule's output.
-    found: heads::RuleOutput,
-    tracer: Option<trace::Tracer>,
     runs: u64,
-    ticks: u64,
-    /// The rows of each invariant when it was last checked.
-    violated: BTreeMap<RelId, BTreeSet<Row>>,
-    /// Non-converging views that were already reported.
-    diverged: BTreeSet<RelId>,
+    reported: Rc<Reported>,
     subscriptions: Subscriptions,
+}
+
+/// The problems of views that have been reported, and are not reported again.
+#[derive(Clone, Default)]
+struct Reported {
+    /// The rows of invariants.
+    violations: BTreeMap<RelId, BTreeSet<Row>>,
+    /// The views that do not converge.
+    diverged: BTreeSet<RelId>,
 }
 
 /// A program and its plans, shared by all nodes that run it.
@@ -74,7 +63,7 @@ pub struct Planned {
     schedule: Arc<Schedule>,
     indexes: Arc<Indexes>,
     rules: Option<&'static dyn Rules>,
-    is_dataflow: bool,
+    regions: Arc<Regions>,
 }
 
 impl Planned {
@@ -85,15 +74,15 @@ impl Planned {
     pub fn new(program: Arc<Program>) -> Result<Planned, RunError> {
         let (schedule, indexes) = Schedule::new(&program)?;
         Ok(Planned {
+            regions: Arc::new(Regions::new(&program, &schedule)),
             program,
             schedule: Arc::new(schedule),
             indexes: Arc::new(indexes),
             rules: None,
-            is_dataflow: false,
         })
     }
 
-    /// Attaches compiled event rules. If their fingerprint does not match the program, dataflows are used instead.
+    /// Attaches compiled event rules. If their fingerprint does not match the program, the rules are interpreted.
     #[must_use]
     pub fn compiled(self, rules: &'static dyn Rules) -> Planned {
         let same = rules.fingerprint() == fingerprint(&self.program);
@@ -103,36 +92,30 @@ impl Planned {
         }
     }
 
-    /// Runs event rules as dataflows even if compiled rules are attached.
-    ///
-    /// Compiled rules count rows differently, so attach them too if other nodes run them. They then get a second attempt
-    /// at a tick that exceeds a limit, and all nodes roll back the same runs.
     #[must_use]
+    #[deprecated(note = "every program runs as a dataflow")]
     pub fn dataflow(self) -> Planned {
-        Planned {
-            is_dataflow: true,
-            ..self
-        }
+        self
     }
 
     /// Whether its event rules run as compiled code.
     pub fn is_compiled(&self) -> bool {
-        self.rules.is_some() && !self.is_dataflow
+        self.rules.is_some()
     }
 
-    /// Whether [`Planned::dataflow`] was called. A program without compiled rules runs as dataflows regardless.
+    #[deprecated(note = "every program runs as a dataflow")]
     pub fn is_dataflow(&self) -> bool {
-        self.is_dataflow
+        true
     }
 
-    /// The operators of the program's dataflows: those of kept views and those of event rules.
+    /// The operators of the program's dataflows: that of its event rules, and those of its kept views.
     ///
     /// # Errors
     /// A dataflow cannot be built.
     pub fn graph(&self) -> Result<Graph, RunError> {
-        let mut dataflows = describe_views(&self.program, &self.indexes)?;
         let node = Node::of(self, Options::new(Value::addr("")))?;
-        dataflows.extend(node.rule_flows.describe());
+        let mut dataflows = Vec::from_iter(node.dataflow.describe());
+        dataflows.extend(describe_views(&self.program, &self.indexes)?);
         Ok(Graph { dataflows })
     }
 
@@ -176,7 +159,7 @@ impl Node {
         if !self.program.relation(rel).is_table() {
             self.state.catch_up();
         }
-        self.state.set_limit(self.options.max_rows);
+        self.state.set_limit(self.dataflow.plan.options.max_rows);
         self.state.rows_of(rel)
     }
 }
@@ -196,49 +179,72 @@ impl Node {
             &options,
         )?;
         let state = Rc::new(state);
+        let observed = ids(&planned.program).map(|rel| options.observe.contains(&rel));
         Ok(Node {
-            rule_flows: RuleFlows::new(Rc::clone(&state), Arc::clone(&schedule)),
-            prefers_dataflow: planned.is_dataflow,
+            dataflow: Dataflow::new(Plan {
+                state: Rc::clone(&state),
+                schedule,
+                regions: Arc::clone(&planned.regions),
+                generated: planned.rules,
+                observed: observed.collect(),
+                options,
+            }),
             program: Arc::clone(&planned.program),
-            options,
-            schedule,
-            rules: planned.rules,
-            fallbacks: BTreeMap::new(),
+            log_events: graph::log_events(&planned.program),
+            limits_replicated_runs: false,
             state,
             tree: None,
             garbage: Garbage::default(),
-            feeds: Feeds::new(),
-            taken: vec![OnceCell::new(); planned.indexes.len()],
-            arena: Bump::new(),
-            found: heads::RuleOutput::default(),
-            tracer: None,
+            feeds: Feeds::default(),
             runs: 0,
-            ticks: 0,
-            violated: BTreeMap::new(),
-            diverged: BTreeSet::new(),
+            reported: Rc::default(),
             subscriptions: Subscriptions::default(),
         })
     }
 
-    /// The number of ticks that fell back to dataflows, by the name of the compiled rule that bailed out.
+    fn context(&self) -> RefMut<'_, Context> {
+        self.dataflow.context.borrow_mut()
+    }
+
+    /// Applies the row limit to log entries too, for logs that were written under it. An entry is then rolled back if
+    /// a tick exceeds the limit both in generated code and in the interpreter, which count differently.
+    pub fn limit_replicated_runs(&mut self, is_limited: bool) {
+        self.limits_replicated_runs = is_limited;
+    }
+
+    /// The rules whose generated code has left a tick to the interpreter, with the number of those ticks.
     pub fn given_up(&self) -> BTreeMap<&str, u64> {
         let name = |rule: &RuleId| Some(self.program.rules.get(rule.0 as usize)?.name.as_str());
-        let all = self.fallbacks.iter();
-        all.filter_map(|(rule, n)| Some((name(rule)?, *n)))
+        let all = &self.context().interpreted;
+        all.iter()
+            .filter_map(|(rule, n)| Some((name(rule)?, *n)))
             .collect()
     }
 
-    /// Times the steps of dataflows from now on. The clock affects only [`Node::dataflow_statistics`].
+    /// Times the steps of dataflows from now on. The clock affects only statistics.
     pub fn set_clock(&mut self, clock: Clock) {
         self.state.flows().set_clock(&clock);
-        self.rule_flows.set_clock(clock);
+        self.context().clock = Some(clock);
     }
 
     /// The cost of each installed dataflow.
     pub fn dataflow_statistics(&self) -> Vec<DataflowStatistics> {
-        let mut all = self.state.flows().statistics();
-        all.extend(self.rule_flows.statistics());
+        let (mut all, operators) = (self.state.flows().statistics(), self.operator_statistics());
+        all.push(DataflowStatistics {
+            name: dataflow::NAME.to_owned(),
+            kind: dataflow::KIND,
+            operators: operators.len(),
+            steps: operators.first().map_or(0, |input| input.steps),
+            time_ns: operators.iter().map(|operator| operator.time_ns).sum(),
+            rows: 0,
+            bytes: 0,
+        });
         all
+    }
+
+    /// The cost of each operator of the event rules' dataflow, in dependency order.
+    pub fn operator_statistics(&self) -> Vec<OperatorStatistics> {
+        self.dataflow.statistics()
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.
@@ -291,20 +297,22 @@ impl Node {
     /// # Errors
     /// A probe cannot be planned, or reads a relation that the node does not have.
     pub fn trace(&mut self, program: Arc<Program>) -> Result<(), RunError> {
-        self.tracer = Some(trace::Tracer::new(
-            &self.program,
-            self.state.indexes(),
-            program,
-        )?);
+        let tracer = trace::Tracer::new(&self.program, self.state.indexes(), program)?;
+        self.context().tracer = Some(Box::new(tracer));
         Ok(())
     }
 
     /// Returns the ticks traced since the last call, except those of runs that failed.
     pub fn take_trace(&mut self) -> Vec<trace::TracedTick> {
-        let Some(tracer) = &mut self.tracer else {
+        let Context {
+            tracer: Some(tracer),
+            tick,
+            ..
+        } = &mut *self.context()
+        else {
             return Vec::new();
         };
-        tracer.discard_from(self.ticks + 1);
+        tracer.discard_from(*tick + 1);
         std::mem::take(&mut tracer.ticks)
     }
 

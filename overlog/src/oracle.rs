@@ -14,6 +14,7 @@ use crate::check::CompiledQuery;
 use crate::functions::Function;
 use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass};
 use crate::packed::Row;
+use crate::plan::graph;
 use crate::value::Value;
 use body::Solver;
 use change::Conflicts;
@@ -29,6 +30,7 @@ type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
 
 #[derive(Default)]
 struct TickOutput {
+    is_unlimited: bool,
     next: Events,
     messages: BTreeSet<Message>,
     observed: BTreeSet<(RelId, Tuple)>,
@@ -67,6 +69,8 @@ struct State {
     violated: BTreeMap<RelId, BTreeSet<Tuple>>,
     runs: u64,
     ticks: u64,
+    /// All inputs of the run are events by which tables are replicated.
+    is_log_entry: bool,
 }
 
 impl Node {
@@ -106,6 +110,7 @@ impl Node {
             violated: BTreeMap::new(),
             runs: 0,
             ticks: 0,
+            is_log_entry: false,
         };
         let sys_violation = program.find("sys_violation");
         Ok(Node {
@@ -194,7 +199,30 @@ impl Node {
                 .or_default()
                 .insert(Tuple::from(row.values()));
         }
-        self.run_to_completion(self.state.clone(), events, TickOutput::default(), time)
+        let (log, mut state) = (graph::log_events(&self.program), self.state.clone());
+        state.is_log_entry = !events.is_empty() && events.keys().all(|id| log.contains(id));
+        let error = match self.run_to_completion(
+            state.clone(),
+            events.clone(),
+            TickOutput::default(),
+            time,
+        ) {
+            Err(error) if state.is_log_entry => error,
+            outcome => return outcome,
+        };
+        let (needed, mut program) = (
+            graph::replicated(&self.program),
+            Program::clone(&self.program),
+        );
+        program.rules.retain(|rule| {
+            self.program.relation(rule.head.rel).is_view() || needed.contains(&rule.head.rel)
+        });
+        let mut replica = Node::new(Arc::new(program), self.options.clone())?;
+        replica.state = state.clone();
+        let mut output = replica.run_to_completion(state, events, TickOutput::default(), time)?;
+        output.errors.push(error.into_local_failure());
+        self.state = replica.state;
+        Ok(output)
     }
 
     /// The rows of a table or view, sorted.

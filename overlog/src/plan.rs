@@ -8,6 +8,7 @@ use crate::ir::{
 use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) mod conditions;
 #[cfg(feature = "engine")]
 pub(crate) mod continuous;
 #[cfg(feature = "engine")]
@@ -26,11 +27,11 @@ pub mod order;
 #[cfg(feature = "engine")]
 pub(crate) mod projections;
 #[cfg_attr(not(feature = "engine"), allow(dead_code))]
+pub(crate) mod regions;
+#[cfg_attr(not(feature = "engine"), allow(dead_code))]
 pub(crate) mod rollup;
 pub mod schedule;
-#[cfg(feature = "engine")]
 pub(crate) mod stages;
-#[cfg_attr(not(feature = "engine"), allow(dead_code))]
 pub mod triggers;
 #[cfg(feature = "engine")]
 pub(crate) mod windows;

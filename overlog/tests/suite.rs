@@ -28,6 +28,7 @@ mod suite {
     mod properties;
     mod provenance;
     mod released;
+    mod replication;
     mod rollups;
     mod rules;
     mod shrink;

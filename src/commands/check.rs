@@ -4,6 +4,7 @@ use crate::errors::{Tally, from_analysis, warn};
 use crate::log::note;
 use crate::output;
 use anyhow::{Context, anyhow};
+use overlog::engine::graph::{Dataflow, Edge, Graph, Operator};
 use overlog::ir::{Program, Source};
 use overlog::node::Planned;
 use overlog::{CompileOptions, Dialect, Sources, compile};
@@ -24,6 +25,9 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "text", conflicts_with = "order")]
     dataflow: Option<DataflowFormat>,
+    /// Print the operators of kept views even if they do not fit on a page
+    #[arg(long, requires = "dataflow")]
+    all: bool,
     /// Report the points of order: rules whose results depend on the order of messages
     #[arg(long)]
     order: bool,
@@ -85,8 +89,11 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
         false => compiled(&source, args.jol)?,
     };
     if let Some(format) = args.dataflow {
-        let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.dataflow().graph());
-        let graph = graph.with_context(|| format!("cannot check {name}"))?;
+        let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.graph());
+        let mut graph = graph.with_context(|| format!("cannot check {name}"))?;
+        if !args.all {
+            collapse_views(&mut graph);
+        }
         return output::line(&match format {
             DataflowFormat::Text if args.files.len() > 1 => format!("{name}:\n{}", graph.text()),
             DataflowFormat::Text => graph.text(),
@@ -112,6 +119,30 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
     } else {
         analysis.text()
     })
+}
+
+/// Replaces the dataflows of views by one box after the tables, if they have too many operators.
+fn collapse_views(graph: &mut Graph) {
+    const PAGE: usize = 50;
+    let [events, views @ ..] = graph.dataflows.as_mut_slice() else {
+        return;
+    };
+    let (tables, operators) = (
+        events.operators.len(),
+        views.iter().map(Dataflow::operator_count).sum::<usize>(),
+    );
+    if operators > PAGE {
+        events.operators.push(Operator {
+            address: vec![tables + 1],
+            name: format!("Kept views ({operators} operators; --all shows them)"),
+            children: Vec::new(),
+        });
+        events.edges.push(Edge {
+            source: vec![tables],
+            target: vec![tables + 1],
+        });
+        graph.dataflows.truncate(1);
+    }
 }
 
 /// Compiles a file and its includes, and prints the diagnostics. Returns the program and the number of warnings.

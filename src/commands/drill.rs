@@ -3,10 +3,9 @@
 use crate::errors::usage;
 use crate::host::Signals;
 use crate::log::note;
-use crate::options::{EngineMix, Reads, default_engine, parse};
+use crate::options::{EngineFlag, Reads, parse};
 use crate::output;
 use anyhow::{Context, bail};
-use boomfs_drill::Engines;
 use boomfs_drill::cluster::Plan;
 use boomfs_drill::drill::{
     self, ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, Script,
@@ -85,9 +84,9 @@ pub struct Args {
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = Reads::Lease, conflicts_with = "cluster")]
     reads: Reads,
-    /// How the NameNodes evaluate their rules
-    #[arg(long, value_enum, default_value = default_engine(), conflicts_with = "cluster")]
-    engine: EngineMix,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Number of concurrent clients, in addition to one read-only client
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
@@ -266,7 +265,7 @@ async fn drill(
     };
     let needs_testbed = scenarios.iter().any(|s| s.needs_testbed());
     let testbed = links(args).or(needs_testbed.then(Links::default));
-    let report = drill::run_with(&settings, script, engines(args), testbed, tell, stop).await?;
+    let report = drill::run_with(&settings, script, testbed, tell, stop).await?;
     if let Some(path) = &args.html {
         std::fs::write(path, report.html())
             .with_context(|| format!("cannot write {}", path.display()))?;
@@ -287,10 +286,6 @@ fn links(args: &Args) -> Option<Links> {
         round_trip: args.rtt.unwrap_or_default(),
         loss: args.loss.unwrap_or_default(),
     })
-}
-
-fn engines(args: &Args) -> Engines {
-    Engines::new(args.engine.engines().iter().map(|engine| engine.name()))
 }
 
 /// Prints a report, and writes its JSON if that was requested.
@@ -333,7 +328,6 @@ async fn drill_everything(
     let mut settings = everything::Settings::new(Io::real().random_u64(), length);
     settings.faults.clone_from(&args.faults);
     settings.namenodes = plan.namenodes;
-    settings.engines = engines(args);
     settings.testbed = links(args);
     let tell = |line: &str| note!("{line}");
     let summary = everything::run_processes(plan, &settings, tell, stop).await?;

@@ -5,9 +5,7 @@ use crate::host::{self, Owner, Signals};
 use crate::http::{self, metrics};
 use crate::log::note;
 use crate::options::token::Token;
-use crate::options::{
-    self, AuthOptions, ClusterOptions, EngineFlag, QueryFlags, Reads, default_engine, parse,
-};
+use crate::options::{self, AuthOptions, ClusterOptions, EngineFlag, QueryFlags, Reads, parse};
 use crate::{connection, credentials, data_dir, errors, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Identity, NodeId};
@@ -60,9 +58,9 @@ struct Run {
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = Reads::Lease)]
     reads: Reads,
-    /// How to evaluate the rules. The results are identical, so the NameNodes of a cluster may differ
-    #[arg(long, value_enum, default_value = default_engine())]
-    engine: EngineFlag,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Size of a metadata log segment; one spare segment is preallocated [default: 16MiB]
     #[arg(long, value_name = "BYTES", value_parser = parse::log_segment)]
     log_segment: Option<u64>,
@@ -179,8 +177,7 @@ async fn serve(
     }
     data_dir::restrict_to_owner(&config.data, &data_dir::NAMENODE_PRIVATE);
     let own = vec![config.data.join(CERTIFICATE)];
-    let server =
-        Server::start_on(io.clone(), config.clone(), queries, args.engine.engine()).await?;
+    let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
     credentials::spawn_renewal(
         &io,

@@ -2,7 +2,7 @@
 
 use crate::credentials::read_authority;
 use crate::host::Owner;
-use crate::options::{EngineFlag, default_engine, parse};
+use crate::options::{EngineFlag, parse};
 use crate::recovery::target::Target;
 use crate::recovery::{self, dir_kind};
 use anyhow::{Context, ensure};
@@ -20,9 +20,9 @@ pub struct Args {
     /// Address under which the NameNode is listed [default: as before]
     #[arg(long, value_name = "ADDR", value_parser = parse::namenode)]
     advertise: Option<String>,
-    /// How to evaluate the rules during the recovery; the NameNode may later use either engine
-    #[arg(long, value_enum, default_value = default_engine())]
-    engine: EngineFlag,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -44,7 +44,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         "{shown} holds no NameNode; if it has been recovered already, its metadata is now in {}",
         target.first().display()
     );
-    let metadata = Metadata::of_survivor_on(&io, &args.data, args.engine.engine()).await;
+    let metadata = Metadata::of_survivor(&io, &args.data).await;
     // Loading creates the lock file if it is missing.
     Owner::of_directory(&args.data).give(&args.data.join("lock"))?;
     let metadata = metadata?;

@@ -4,7 +4,7 @@ mod review;
 
 use crate::credentials::read_authority;
 use crate::errors::usage;
-use crate::options::{EngineFlag, default_engine, parse};
+use crate::options::{EngineFlag, parse};
 use crate::recovery;
 use crate::recovery::target::Target;
 use anyhow::{bail, ensure};
@@ -44,9 +44,9 @@ struct Restore {
     /// Refuse a backup of any other cluster; `boomfs status` and `boomfs backup` print the ID
     #[arg(long, value_name = "ID", value_parser = |id: &str| u64::from_str_radix(id, 16))]
     cluster: Option<u64>,
-    /// How to evaluate the rules during the restore; the NameNode may later use either engine
-    #[arg(long, value_enum, default_value = default_engine())]
-    engine: EngineFlag,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -65,7 +65,7 @@ async fn restore(args: Restore) -> anyhow::Result<()> {
     let io = Io::real();
     let backup = Backup::open(&io, &args.file).await?;
     let mut target = Target::open(&io, &args.data).await?;
-    let metadata = Metadata::of_backup_on(&io, &backup, args.engine.engine()).await?;
+    let metadata = Metadata::of_backup(&io, &backup).await?;
     let is_known = target.check(&io, &metadata).await?;
     check_cluster(&args, &backup.header, is_known)?;
     let key = key(&args, &backup.header, target.authority())?;

@@ -10,7 +10,7 @@ use crate::discovery::ClusterFile;
 use crate::host::{self, Signals, mountpoint, users};
 use crate::http::{self, metrics};
 use crate::log::note;
-use crate::options::{self, EngineMix, QueryFlags, RemotePath, default_engine, hdfs, parse};
+use crate::options::{self, EngineFlag, QueryFlags, RemotePath, hdfs, parse};
 use crate::{connection, errors, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{At, Caller, Client, Config, Ino, SetAttr, Status};
@@ -62,9 +62,9 @@ pub struct Args {
     /// Block size for a new cluster: a multiple of 4KiB, at most 1GiB [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = parse::block_size)]
     block_size: Option<u64>,
-    /// How the NameNodes evaluate their rules; the results are identical
-    #[arg(long, value_enum, default_value = default_engine())]
-    engine: EngineMix,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Run without authentication or encryption; anyone who can connect has full access
     #[arg(long)]
     insecure: bool,
@@ -252,7 +252,6 @@ async fn start(
         namenodes: args.namenodes,
         partitions: &args.partition,
         queries: args.queries,
-        engine: args.engine,
         insecure: args.insecure,
         issuer: &issuer,
     };

@@ -63,7 +63,7 @@ impl Cluster {
             ..boomfs_namenode::Config::new("/namenode", NAMENODE)
         };
         bootstrap_once(&io, &config.data, BLOCK as u64).await?;
-        let server = crate::engines::start_namenode(&self.world, io, config).await?;
+        let server = Server::start_local(io, config).await?;
         self.namenode = Some(server);
         Ok(())
     }

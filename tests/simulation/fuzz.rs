@@ -215,8 +215,7 @@ fn namenode_recovers_a_past_state_or_refuses_to_start() {
             let io = world.node("nn");
             put(&io, &files).await;
             let config = boomfs_namenode::Config::new("/namenode", "nn:9000");
-            let engine = crate::engines::engine(&world, &config.listen).unwrap();
-            let Ok(server) = Server::start_local_on(io.clone(), config, engine).await else {
+            let Ok(server) = Server::start_local(io.clone(), config).await else {
                 return;
             };
             let config = Config::new(vec!["nn:9000".to_owned()], "look");

@@ -294,9 +294,7 @@ impl Group {
             let authority = self.authority.to_pem();
             io.write_atomic(&config.data.join(AUTHORITY), authority.as_bytes())
                 .await?;
-            crate::engines::start_namenode(&self.world, io, config)
-                .await
-                .map(Running::NameNode)
+            Server::start_local(io, config).await.map(Running::NameNode)
         } else {
             let config = boomfs_datanode::Config {
                 scrub: Scrub {

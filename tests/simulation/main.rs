@@ -9,7 +9,6 @@ mod clocks;
 mod cluster;
 mod data_loss;
 mod delegations;
-mod engines;
 mod everything;
 mod existing_directories;
 mod failover;

@@ -34,7 +34,7 @@ impl NameNodes {
         if config.join.is_empty() {
             bootstrap_once(&io, &config.data, BLOCK as u64).await?;
         }
-        crate::engines::start_namenode(world, io, config).await
+        Ok(Server::start_local(io, config).await?)
     }
 
     async fn start(world: &World, count: u64) -> Result<NameNodes> {

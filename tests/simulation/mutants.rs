@@ -2,7 +2,6 @@
 //! server, which is faster (`namenode/tests/suite/mutants.rs`).
 
 use super::{Run, failure};
-use crate::engines::on_compiled;
 use crate::group::Group;
 use crate::paths::in_root;
 use crate::seeds::first;
@@ -71,7 +70,7 @@ fn shows(mutant: Option<Mutant>, seed: u64) -> Option<String> {
         made_again: mutant.is_none(),
         ..Run::new(seed, None)
     };
-    let shows = on_compiled(|| failure(&run));
+    let shows = failure(&run);
     activate(None);
     shows
 }

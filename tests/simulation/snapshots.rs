@@ -4,7 +4,6 @@ mod restores;
 mod storage;
 mod tree;
 
-use crate::engines::on_compiled;
 use anyhow::{Result, ensure};
 use boomfs_namenode::mutant::{Mutant, activate};
 
@@ -15,7 +14,7 @@ fn with_rule(from: &'static str, to: &'static str, run: impl FnOnce() -> Result<
         "the rules must contain {from:?} once"
     );
     activate(Some(Mutant::Rule(from, to)));
-    let outcome = on_compiled(run);
+    let outcome = run();
     activate(None);
     outcome
 }

@@ -170,9 +170,9 @@ impl TestEnv {
         command
     }
 
-    /// Starts the binary and leaves it running. A mount gets the options in `BOOMFS_TEST_MOUNT_OPTIONS` before its own,
-    /// and a NameNode the engine in `BOOMFS_TEST_ENGINE` unless it has one. `BOOMFS_TEST_CALLERS` hides the callers
-    /// from a mount: `foreign` gives it a PID namespace, and `untraceable` denies it ptrace access.
+    /// Starts the binary and leaves it running. A mount gets the options in `BOOMFS_TEST_MOUNT_OPTIONS` before its own.
+    /// `BOOMFS_TEST_CALLERS` hides the callers from a mount: `foreign` gives it a PID namespace, and `untraceable`
+    /// denies it ptrace access.
     pub fn start<S: AsRef<std::ffi::OsStr>>(&self, args: &[S]) -> Result<Process> {
         let name = args
             .iter()
@@ -199,15 +199,6 @@ impl TestEnv {
         }
         if is_mount && let Some(options) = std::env::var_os("BOOMFS_TEST_MOUNT_OPTIONS") {
             command.arg("-o").arg(options);
-        }
-        let has = |flag: &str| rest.iter().any(|arg| arg.as_ref() == flag);
-        let is_flag = |arg: &S| arg.as_ref().as_encoded_bytes().starts_with(b"-");
-        if ["up", "namenode"].contains(&name.as_str())
-            && rest.first().is_some_and(is_flag)
-            && !has("--engine")
-            && let Some(engine) = std::env::var_os("BOOMFS_TEST_ENGINE")
-        {
-            command.arg("--engine").arg(engine);
         }
         let mut process = Process::start(&format!("boomfs {name}"), command.args(rest))?;
         if wrapper.contains(&"--fork") {

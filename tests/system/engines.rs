@@ -1,8 +1,8 @@
-//! `--engine` on `up`, `namenode` and `olg run`.
+//! `up`, `namenode` and `olg run` accept `--engine`, which has no effect.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{TestEnv, Up, eventually};
+use boomfs_tests::{TestEnv, Up};
 use serde_json::Value;
 
 /// Asks one NameNode for its engine.
@@ -21,7 +21,7 @@ fn engine_of(env: &TestEnv, addr: &str, more: &[&str]) -> Result<String> {
 }
 
 #[test]
-fn up_alternates_engines_and_either_replays_the_log_of_the_other() -> Result<()> {
+fn up_runs_the_dataflow_with_any_engine_flag() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     let engines = |up: &Up| -> Result<Vec<String>> {
@@ -38,32 +38,27 @@ fn up_alternates_engines_and_either_replays_the_log_of_the_other() -> Result<()>
         &env,
         &["--namenodes", "2", "--datanodes", "1", "--engine", "mixed"],
     )?;
-    assert_eq!(engines(&up)?, ["dataflow", "compiled"]);
+    assert_eq!(engines(&up)?, ["dataflow", "dataflow"]);
     up.boomfs(&["fs", "mkdir", "-p", "/a/b"])?;
     // Without a checkpoint, the next start replays the log and verifies its digests.
     up.kill()?;
-    let up = Up::start(&env, &["--engine", "dataflow"])?;
+    let up = Up::start(&env, &["--engine", "compiled"])?;
     assert_eq!(engines(&up)?, ["dataflow", "dataflow"]);
     assert_eq!(env.sh(&up.mount, "find a")?, "a\na/b\n");
     up.stop()
 }
 
 #[test]
-fn namenode_takes_its_engine_from_the_configuration_file_and_logs_it() -> Result<()> {
+fn namenode_accepts_an_engine_in_its_configuration_file() -> Result<()> {
     let env = test_env()?;
-    let file = "[namenode]\ndata = 'nn'\nlisten = '127.0.0.1:0'\nengine = 'dataflow'\n";
+    let file = "[namenode]\ndata = 'nn'\nlisten = '127.0.0.1:0'\nengine = 'compiled'\n";
     std::fs::write(env.path("boomfs.toml"), file)?;
     env.boomfs(&["namenode", "format", "--config", "boomfs.toml"])?
         .ok()?;
     let mut namenode = env.start(&["namenode", "-v", "--config", "boomfs.toml"])?;
     let addr = boomfs_tests::address(&namenode.ready(MINUTE)?)?;
     assert_eq!(engine_of(&env, &addr, &[])?, "dataflow");
-    eventually(MINUTE, "the log line", || {
-        let log = namenode.stderr().join("\n");
-        ensure!(log.contains("uses the dataflow engine"), "{log}");
-        Ok(())
-    })?;
-    let ran = env.boomfs(&["namenode", "--data", "nn", "--engine", "mixed"])?;
+    let ran = env.boomfs(&["namenode", "--data", "nn", "--engine", "steam"])?;
     ensure!(
         ran.code == Some(2) && ran.stderr.contains("compiled, dataflow"),
         "{ran}"
@@ -72,7 +67,7 @@ fn namenode_takes_its_engine_from_the_configuration_file_and_logs_it() -> Result
 }
 
 #[test]
-fn olg_run_prints_the_same_rows_on_both_engines() -> Result<()> {
+fn olg_run_prints_the_same_rows_with_either_engine_flag() -> Result<()> {
     let env = test_env()?;
     let program = "table total(Sum: int);\nevent add(N: int);\ntotal(sum<N>) :- add(N), N > 1;\n> add(1); add(2); add(3)\n";
     std::fs::write(env.path("sum.olg"), program)?;

@@ -3,10 +3,9 @@
 use crate::test_env;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId};
-use boomfs_drill::Engines;
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_drill::digests::{Comparison, compare};
-use boomfs_drill::drill::{Script, Settings, run_on};
+use boomfs_drill::drill::{Script, Settings, run_with};
 use boomfs_drill::report::Report;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
@@ -26,11 +25,11 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
 }
 
 fn drill(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<()> {
-    drill_on(Engines::default(), scenario, namenodes, rounds).map(drop)
+    drill_report(scenario, namenodes, rounds).map(drop)
 }
 
 /// Runs a drill and checks that its report is clean. At the default `BOOMFS_TEST_SCALE` it runs half of the rounds.
-fn drill_on(engines: Engines, scenario: Scenario, namenodes: usize, rounds: u32) -> Result<Report> {
+fn drill_report(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<Report> {
     let is_full = std::env::var("BOOMFS_TEST_SCALE").is_ok_and(|scale| scale != "1");
     let rounds = if is_full { rounds } else { rounds.div_ceil(2) };
     let env = test_env()?;
@@ -56,10 +55,10 @@ fn drill_on(engines: Engines, scenario: Scenario, namenodes: usize, rounds: u32)
         },
     };
     let tell = |line: &str| println!("{line}");
-    let report = runtime()?.block_on(run_on(
+    let report = runtime()?.block_on(run_with(
         &settings,
         Script::FaultPlan,
-        engines,
+        None,
         tell,
         std::future::pending(),
     ))?;
@@ -82,12 +81,11 @@ fn engines_with_equal_digests(comparison: &Comparison) -> Vec<&str> {
 }
 
 #[test]
-fn repeated_leader_kills_on_mixed_engines_lose_nothing_and_leave_equal_digests() -> Result<()> {
-    let engines = Engines::new(["dataflow", "compiled"]);
-    let report = drill_on(engines, Scenario::KillLeader, 3, 4)?;
+fn repeated_leader_kills_lose_nothing_and_leave_equal_digests() -> Result<()> {
+    let report = drill_report(Scenario::KillLeader, 3, 4)?;
     assert_eq!(
         engines_with_equal_digests(&report.digests[0]),
-        ["dataflow", "compiled", "dataflow"]
+        ["dataflow"; 3]
     );
     Ok(())
 }
@@ -314,11 +312,11 @@ fn mount(env: &TestEnv, cluster: &Cluster) -> Result<(Process, PathBuf)> {
 
 #[test]
 #[ignore = "runs in `.ci/long system`"]
-fn a_tree_is_copied_on_the_dataflow_engine_while_leaders_are_killed() -> Result<()> {
+fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     std::fs::create_dir(env.path("cluster"))?;
-    let mut cluster = Cluster::start_on(&env.plan(3, 3), &Engines::new(["dataflow"]))?;
+    let mut cluster = Cluster::start(&env.plan(3, 3))?;
     let (mut process, place) = mount(&env, &cluster)?;
     let source = env.path("source");
     Tree::generate(&source, 200, 9)?;

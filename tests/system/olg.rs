@@ -78,13 +78,36 @@ fn check_prints_the_operators_that_run_reports() -> Result<()> {
     );
     let dot = boomfs("check --dataflow=dot")?.ok()?;
     ensure!(dot.starts_with("digraph "), "{dot}");
-    assert_eq!(dot.matches(" [label=").count().to_string(), operators);
+    // Input, Effects and Tables are the others.
+    assert_eq!((dot.matches(" [label=").count() - 3).to_string(), operators);
     for name in ["Import link", "Iterative", "Join", "Distinct"] {
         ensure!(text.contains(name) && dot.contains(name), "{name}: {text}");
     }
     for refused in ["check --dataflow=svg", "check --dataflow --order"] {
         assert_eq!(boomfs(refused)?.code, Some(2), "{refused}");
     }
+    Ok(())
+}
+
+#[test]
+fn the_namenodes_dataflow_fits_on_a_page() -> Result<()> {
+    let (env, rules) = (
+        test_env()?,
+        concat!(env!("CARGO_MANIFEST_DIR"), "/namenode/rules/namenode.olg"),
+    );
+    let text = env.boomfs(&["check", "--dataflow", rules])?.ok()?;
+    ensure!(text.lines().count() < 24, "{text}");
+    for name in [
+        "accept",
+        "decided",
+        "read_request",
+        "Tables <-",
+        "Kept views",
+    ] {
+        ensure!(text.contains(name), "{name}: {text}");
+    }
+    let all = env.boomfs(&["check", "--dataflow", "--all", rules])?.ok()?;
+    ensure!(all.contains("view vote_count"), "{all}");
     Ok(())
 }
 

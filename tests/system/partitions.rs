@@ -328,8 +328,6 @@ fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
         "2",
         "--pause",
         "0.02",
-        "--engine",
-        "mixed",
     ])?;
     ensure!(
         ran.stderr.contains("killed 2 NameNode(s) of /partition"),

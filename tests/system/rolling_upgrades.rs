@@ -12,13 +12,11 @@ use std::path::PathBuf;
 /// The next level rejects this name.
 const PROBE: &str = r#"if "$BOOMFS" fs mkdir "/$$." 2>&1; then echo created; fi | grep -Eo 'created|must not end with a dot'"#;
 
-/// The stand-in also lacks `--engine`, as some binaries that the drill may be given do.
 fn next_release(env: &TestEnv) -> Result<PathBuf> {
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/next_level.olg");
     let (binary, path) = (env!("CARGO_BIN_EXE_boomfs"), env.path("boomfs-next"));
     let script = format!(
         r#"#!/bin/sh
-case "$*" in *--engine*) exit 2 ;; 'namenode --help') exit 0 ;; esac
 BOOMFS_PLANTED_LEVEL=$(cat '{rules}') exec '{binary}' "$@"
 "#
     );
@@ -34,7 +32,7 @@ fn the_drill_upgrades_rolls_back_and_finishes_without_a_failed_operation() -> Re
     let (next, data) = (next.display().to_string(), data.display().to_string());
     let load = ["--clients", "2", "--pause", "0.02", "--json", "-"];
     let upgrade = [
-        "drill", "upgrade", "--to", &next, "--probe", PROBE, "--data", &data, "--engine", "mixed",
+        "drill", "upgrade", "--to", &next, "--probe", PROBE, "--data", &data,
     ];
     let mut drill = env.start(&[&upgrade[..], &load].concat())?;
     let status = drill.wait(MINUTE * 8)?;

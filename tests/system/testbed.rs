@@ -2,7 +2,6 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_drill::Engines;
 use boomfs_drill::cluster::Cluster;
 use boomfs_drill::hosts::{Links, PartialFault};
 use boomfs_tests::{Process, TestEnv, Tree, differences, eventually};
@@ -16,7 +15,7 @@ const LINKS: Links = Links {
 };
 
 pub(crate) fn start(env: &TestEnv, datanodes: usize) -> Result<Cluster> {
-    Cluster::start_with(&env.plan(3, datanodes), &Engines::default(), Some(LINKS))
+    Cluster::start_with(&env.plan(3, datanodes), Some(LINKS))
 }
 
 /// Starts a `boomfs` command on a client's host.

@@ -1,15 +1,14 @@
 //! NameNode throughput over a socket with a synced log, at 1 and 64 requests in flight, including the load generator's
 //! time. An argument such as `create+close/64` selects one concurrency and ends each round after that operation.
 //!
-//! One cluster runs for each engine, and they take turns at every operation, so that a change in the machine's speed
+//! With a baseline, two clusters take turns at every operation, so that a change in the machine's speed
 //! affects all alike. A turn starts when all NameNodes are idle.
 //!
 //! | Variable | Meaning |
 //! |---|---|
 //! | `BOOMFS_BENCH_NAMENODES` | NameNodes per cluster (default 1) |
 //! | `BOOMFS_BENCH_ROUNDS` | Rounds (default 3); the median is reported |
-//! | `BOOMFS_BENCH_ENGINES` | The engines to measure (default `compiled,dataflow`) |
-//! | `BOOMFS_BENCH_BASELINE` | Another `boomfs` binary to measure as well, on its default engine |
+//! | `BOOMFS_BENCH_BASELINE` | Another `boomfs` binary to measure as well |
 //! | `BOOMFS_BENCH_READS` | `lease` or `confirm`, for NameNodes in processes of their own |
 //!
 //! A single NameNode runs in this process, without TLS, unless there is a baseline. Its CPU time then includes the load
@@ -23,11 +22,9 @@ use anyhow::{Context, Result, bail};
 use boomfs_benches::load::Load;
 use boomfs_benches::measure::{cpu_time, machine, resident};
 use boomfs_benches::settings;
-use boomfs_drill::Engines;
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_io::Io;
-use boomfs_namenode::server::QueryOptions;
-use boomfs_namenode::{BootstrapSettings, Config, Engine, Server};
+use boomfs_namenode::{BootstrapSettings, Config, Server};
 use report::{Report, Turn};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -164,19 +161,14 @@ async fn keep_alive(candidates: &mut [Candidate]) -> Result<()> {
     Ok(())
 }
 
-async fn start_here(directory: &Path, engine: Engine) -> Result<Running> {
+async fn start_here(directory: &Path) -> Result<Running> {
     let config = Config::new(directory.join("namenode"), "127.0.0.1:0");
     boomfs_namenode::format(&Io::real(), &config.data, BootstrapSettings::default()).await?;
-    let server = Server::start_on(Io::real(), config, QueryOptions::default(), engine).await?;
+    let server = Server::start(Io::real(), config).await?;
     Ok(Running::Here(server))
 }
 
-fn start_processes(
-    directory: &Path,
-    binary: PathBuf,
-    namenodes: usize,
-    engines: &Engines,
-) -> Result<Running> {
+fn start_processes(directory: &Path, binary: PathBuf, namenodes: usize) -> Result<Running> {
     let plan = Plan {
         binary,
         folder: directory.to_owned(),
@@ -191,29 +183,23 @@ fn start_processes(
             Ok(other) => bail!("BOOMFS_BENCH_READS must be lease or confirm, not {other}"),
         },
     };
-    Ok(Running::Processes(Box::new(Cluster::start_on(
-        &plan, engines,
-    )?)))
+    Ok(Running::Processes(Box::new(Cluster::start(&plan)?)))
 }
 
-/// Starts a cluster for each engine, and one for the baseline.
+/// Starts a cluster of this build, and one for the baseline.
 async fn start(directory: &Path, namenodes: usize) -> Result<Vec<(&'static str, Running)>> {
     let baseline = std::env::var_os("BOOMFS_BENCH_BASELINE").map(PathBuf::from);
     let place = |name: &str| {
         let place = directory.join(name);
         std::fs::create_dir(&place).map(|()| place)
     };
-    let engines = [Engine::Compiled, Engine::Dataflow].map(|engine| (engine.name(), engine));
-    let mut all = Vec::new();
-    for (name, engine) in settings::engines(engines.into())? {
-        let running = match namenodes == 1 && baseline.is_none() {
-            true => start_here(&place(name)?, engine).await?,
-            false => start_processes(&place(name)?, binary()?, namenodes, &Engines::new([name]))?,
-        };
-        all.push((name, running));
-    }
+    let running = match namenodes == 1 && baseline.is_none() {
+        true => start_here(&place("boomfs")?).await?,
+        false => start_processes(&place("boomfs")?, binary()?, namenodes)?,
+    };
+    let mut all = vec![("boomfs", running)];
     if let Some(binary) = baseline {
-        let running = start_processes(&place("baseline")?, binary, namenodes, &Engines::default());
+        let running = start_processes(&place("baseline")?, binary, namenodes);
         all.push(("baseline", running.context("BOOMFS_BENCH_BASELINE")?));
     }
     Ok(all)
@@ -265,10 +251,7 @@ async fn run(directory: &Path, namenodes: usize) -> Result<()> {
         .iter()
         .any(|candidate| matches!(candidate.running, Running::Here(_)))
     {
-        println!(
-            "resident, all engines together: {} MiB",
-            resident("self") >> 20
-        );
+        println!("resident: {} MiB", resident("self") >> 20);
     }
     for Candidate { name, running, .. } in candidates {
         match running {

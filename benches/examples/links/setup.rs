@@ -1,7 +1,6 @@
 //! A cluster with three NameNodes and a client's host.
 
 use anyhow::Result;
-use boomfs_drill::Engines;
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_drill::hosts::Links;
 use boomfs_drill::mounted::Mount;
@@ -29,7 +28,7 @@ impl Setup {
             disks: None,
             reads: "lease",
         };
-        let mut cluster = Cluster::start_with(&plan, &Engines::default(), Some(links))?;
+        let mut cluster = Cluster::start_with(&plan, Some(links))?;
         cluster.client_command(CLIENT)?;
         Ok(Setup { cluster, dir })
     }

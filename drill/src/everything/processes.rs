@@ -7,7 +7,7 @@ use super::testbed::{
 };
 use crate::cluster::{NAMESPACE_PORT, Plan};
 use crate::hosts::{ActiveFault, Hosts, Links, PartialFault};
-use crate::{Engines, Port, Process, eventually, mounted};
+use crate::{Port, Process, eventually, mounted};
 use anyhow::{Context, Result, ensure};
 use boomfs_io::Io;
 use rustix::process::Signal;
@@ -26,7 +26,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Processes {
     plan: Plan,
-    engines: Engines,
     progress: Box<dyn Fn(&str)>,
     /// The operations of the drill, and what each server wrote to stderr.
     log: File,
@@ -94,7 +93,6 @@ fn wait_stopped(pid: u32) -> Result<()> {
 impl Processes {
     pub fn new(
         plan: &Plan,
-        engines: Engines,
         testbed: Option<Links>,
         progress: Box<dyn Fn(&str)>,
     ) -> Result<Processes> {
@@ -122,7 +120,6 @@ impl Processes {
         let log = plan.folder.join("drill.log");
         Ok(Processes {
             plan: plan.clone(),
-            engines,
             progress,
             log: File::create(&log).with_context(|| format!("cannot create {}", log.display()))?,
             started: Instant::now(),
@@ -162,8 +159,7 @@ impl Processes {
         };
         command
             .args(["--listen", &self.addr(node), "--data"])
-            .arg(self.path(node))
-            .args(self.engine(node));
+            .arg(self.path(node));
         if !join.is_empty() {
             command.args(["--join", &join.join(",")]);
         }
@@ -174,14 +170,6 @@ impl Processes {
         let mut command = self.plan.command();
         command.args(args);
         command
-    }
-
-    /// The `--engine` flag of a NameNode. It depends only on the node's place, so a restart keeps it.
-    fn engine(&self, node: Node) -> Option<String> {
-        match node {
-            Node::NameNode { partition, slot } => self.engines.flag(partition as usize + slot),
-            Node::DataNode(_) | Node::Gateway(_) => None,
-        }
     }
 
     fn client_command(&self, args: &[&str]) -> Command {
@@ -353,7 +341,6 @@ impl Testbed for Processes {
             let mut command = self.command(&["restore", "--advertise", &self.addr(node), "--data"]);
             command
                 .arg(self.path(node))
-                .args(self.engine(node))
                 .arg(file.context("the backup has no file")??.path());
             self.succeed(command).await
         })

@@ -22,7 +22,6 @@ use super::uplink::Uplink;
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
-use crate::rule_engine;
 use crate::store::record::BootstrapSettings;
 use crate::store::{DataDir, FormatPurpose, Options, StoreError};
 use crate::trace::Trace;
@@ -381,7 +380,6 @@ impl Rules {
             node,
             vote: crate::codec::event(&program, "vote", 4)?,
             program,
-            engine: rule_engine::Engine::of(planned),
             inputs,
             outputs,
             observed,
@@ -390,7 +388,6 @@ impl Rules {
             timers,
             metrics,
             limiter: Default::default(),
-            fallbacks: 0,
             trace: None,
             account_file: None,
         })

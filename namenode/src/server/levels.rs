@@ -8,6 +8,9 @@ use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use overlog::{Row, Value};
 
+/// Before this level, a slot that exceeds the row limit has no effect.
+const UNLIMITED_SLOTS: i64 = 3;
+
 #[derive(Clone, Copy, Debug)]
 struct Relations {
     rule_level: RelId,
@@ -24,6 +27,7 @@ pub struct Levels {
     relations: Option<Relations>,
     /// The level for which the rules want the directory's format raised.
     requested: Option<u16>,
+    limits_slots: bool,
 }
 
 fn level_in(row: &Row) -> i64 {
@@ -52,6 +56,7 @@ impl Levels {
         Levels {
             relations: find(),
             requested: None,
+            limits_slots: true,
         }
     }
 
@@ -77,6 +82,15 @@ impl Levels {
             .relations
             .and_then(|all| node.rows(all.rule_level).ok());
         check(rows.iter().flatten().map(level_in).sum())
+    }
+
+    /// Gives the next slot the row limit of the active level.
+    pub fn prepare_slot(&mut self, node: &mut Node) {
+        // Levels only rise.
+        if self.limits_slots {
+            self.limits_slots = self.active(node).is_ok_and(|level| level < UNLIMITED_SLOTS);
+            node.limit_replicated_runs(self.limits_slots);
+        }
     }
 
     /// Handles the observed events of a run. Returns the level that the run activated, if any.

@@ -4,7 +4,6 @@ use super::levels::Levels;
 use crate::codec::output::Outputs;
 use crate::codec::{Inputs, Observed, PeerEvents};
 use crate::metrics::Metrics;
-use crate::rule_engine::Engine;
 use crate::trace::Trace;
 use overlog::api::{Output, RunError, Time};
 use overlog::ir::{Program, RelId, Relation};
@@ -62,8 +61,6 @@ impl Limiter {
 pub struct Rules {
     pub node: Node,
     pub program: Arc<Program>,
-    /// How the node evaluates event rules.
-    pub engine: Engine,
     /// Events that the server supplies.
     pub inputs: Inputs,
     /// The event with a Paxos vote.
@@ -72,8 +69,6 @@ pub struct Rules {
     pub outputs: Outputs,
     /// Events that the server observes.
     pub observed: Observed,
-    /// The number of rules whose fallback to dataflows has been logged.
-    pub(super) fallbacks: usize,
     /// Messages between NameNodes.
     pub peer_events: PeerEvents,
     /// The events of upgrades.
@@ -92,6 +87,12 @@ pub struct Rules {
 impl Rules {
     /// One run.
     pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
+        if inputs
+            .first()
+            .is_some_and(|(rel, _)| *rel == self.inputs.decided)
+        {
+            self.levels.prepare_slot(&mut self.node);
+        }
         let output = self.node.run(inputs, time)?;
         self.note(&output, time);
         Ok(output)
@@ -186,12 +187,6 @@ impl Rules {
             if self.limiter.may(time) {
                 tracing::error!("invariant {invariant} is violated by {row:?}");
             }
-        }
-        let fallbacks = self.node.given_up();
-        if fallbacks.len() > std::mem::replace(&mut self.fallbacks, fallbacks.len()) {
-            tracing::warn!(
-                "compiled rules fell back to dataflows, which are slower: {fallbacks:?}"
-            );
         }
         for line in &output.watch {
             tracing::info!("{line}");

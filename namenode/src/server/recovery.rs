@@ -98,23 +98,24 @@ impl Metadata {
     /// # Errors
     /// The file cannot be read, or has tables that this release does not know.
     pub async fn of_backup(io: &Io, backup: &Backup) -> Result<Metadata, ServerError> {
-        Metadata::of_backup_on(io, backup, Engine::default()).await
-    }
-
-    /// Like [`Metadata::of_backup`], on this engine.
-    ///
-    /// # Errors
-    /// As [`Metadata::of_backup`].
-    pub async fn of_backup_on(
-        io: &Io,
-        backup: &Backup,
-        engine: Engine,
-    ) -> Result<Metadata, ServerError> {
-        let rule_set = RuleSet::own(engine)?;
+        let rule_set = RuleSet::own()?;
         let mut rules = Rules::new(&rule_set.planned, 0, Arc::default())?;
         restore::restore_from(&mut rules, backup.checkpoint(io).await?).await?;
         rules.start(false, now(io))?;
         Metadata::new(rules, options(&rule_set), backup.header.cluster, 0)
+    }
+
+    /// Like [`Metadata::of_backup`].
+    ///
+    /// # Errors
+    /// As [`Metadata::of_backup`].
+    #[deprecated(note = "there is one engine")]
+    pub async fn of_backup_on(
+        io: &Io,
+        backup: &Backup,
+        _: Engine,
+    ) -> Result<Metadata, ServerError> {
+        Metadata::of_backup(io, backup).await
     }
 
     /// Loads the slots that a stopped NameNode knows to be committed. Its other votes are ignored: if they lost, the
@@ -123,23 +124,20 @@ impl Metadata {
     /// # Errors
     /// The directory is in use or damaged.
     pub async fn of_survivor(io: &Io, data: &Path) -> Result<Metadata, ServerError> {
-        Metadata::of_survivor_on(io, data, Engine::default()).await
-    }
-
-    /// Like [`Metadata::of_survivor`], on this engine.
-    ///
-    /// # Errors
-    /// As [`Metadata::of_survivor`].
-    pub async fn of_survivor_on(
-        io: &Io,
-        data: &Path,
-        engine: Engine,
-    ) -> Result<Metadata, ServerError> {
-        let rule_set = RuleSet::own(engine)?;
+        let rule_set = RuleSet::own()?;
         let (config, options) = (Config::new(data, ""), options(&rule_set));
         let loaded = boot::load(io, &config, &rule_set, &options, &Arc::default()).await?;
         let identity = &loaded.data_dir.identity;
         Metadata::new(loaded.rules, options, identity.cluster, identity.nonce)
+    }
+
+    /// Like [`Metadata::of_survivor`].
+    ///
+    /// # Errors
+    /// As [`Metadata::of_survivor`].
+    #[deprecated(note = "there is one engine")]
+    pub async fn of_survivor_on(io: &Io, data: &Path, _: Engine) -> Result<Metadata, ServerError> {
+        Metadata::of_survivor(io, data).await
     }
 
     fn new(

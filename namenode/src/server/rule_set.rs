@@ -2,11 +2,10 @@
 
 use super::config::QueryOptions;
 use super::error::ServerError;
-use crate::rule_engine::Engine;
 use crate::rules;
 use overlog::ir::Program;
 use overlog::node::Planned;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 /// The rules that a NameNode runs.
 #[derive(Clone)]
@@ -24,37 +23,27 @@ pub(super) fn hash(text: &str) -> u64 {
 }
 
 impl RuleSet {
-    pub(super) fn new(
-        program: Program,
-        text: &str,
-        engine: Engine,
-    ) -> Result<RuleSet, ServerError> {
-        let planned = Planned::new(Arc::new(program));
+    pub(super) fn new(program: Program, text: &str) -> Result<RuleSet, ServerError> {
         Ok(RuleSet {
-            planned: engine.attach(planned.map_err(|e| ServerError::Rules(e.to_string()))?),
+            planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
             hash: hash(text),
             queries: QueryOptions::default(),
         })
     }
 
-    /// The built-in rules, planned once per process and engine.
-    pub(super) fn own(engine: Engine) -> Result<RuleSet, ServerError> {
-        static COMPILED: OnceLock<RuleSet> = OnceLock::new();
-        static DATAFLOW: OnceLock<RuleSet> = OnceLock::new();
-        let cached = match engine {
-            Engine::Compiled => &COMPILED,
-            Engine::Dataflow => &DATAFLOW,
-        };
+    /// The built-in rules, planned once per process.
+    pub(super) fn own() -> Result<RuleSet, ServerError> {
+        static CACHED: OnceLock<RuleSet> = OnceLock::new();
         let read = || {
             let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
-            RuleSet::new(program, &rules::text(), engine)
+            RuleSet::new(program, &rules::text())
         };
         if rules::are_changed() {
             return read();
         }
-        match cached.get() {
+        match CACHED.get() {
             Some(own) => Ok(own.clone()),
-            None => read().map(|own| cached.get_or_init(|| own).clone()),
+            None => read().map(|own| CACHED.get_or_init(|| own).clone()),
         }
     }
 }

@@ -36,7 +36,7 @@ fn toy_from(text: &str) -> RuleSet {
     sources.add("toy.olg", text);
     let (program, _) = compile("toy.olg", &sources, &[], CompileOptions::default())
         .unwrap_or_else(|e| panic!("{e}"));
-    RuleSet::new(program, text, crate::Engine::default()).unwrap()
+    RuleSet::new(program, text).unwrap()
 }
 
 fn config(data: &Path, listen: &str) -> Config {

@@ -8,8 +8,8 @@ use boomfs_namenode::rules;
 use boomfs_rules::COMPILED;
 use overlog::Row;
 use overlog::api::{Options, Output, RunError, Time};
-use overlog::compiled::{Effects, Inputs, Rules, Tables};
-use overlog::ir::{Program, RelId};
+use overlog::compiled::{Effects, Event, Inputs, Region, Rules, StageAgenda, Tables};
+use overlog::ir::{Program, RelId, RuleId};
 use overlog::node::{Node, Planned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -18,20 +18,47 @@ use std::sync::{Arc, LazyLock};
 static SHIPPED: LazyLock<Program> = LazyLock::new(|| rules::program().unwrap());
 
 /// The generated rules, without those that are marked.
-struct Without(Vec<bool>);
+struct Without(&'static [bool]);
 
 impl Rules for Without {
     fn fingerprint(&self) -> u64 {
         COMPILED.fingerprint()
     }
 
-    fn tick<'t>(
-        &self,
+    fn region<'t>(&self, number: usize, tables: &'t Tables<'_>) -> Option<&'t mut dyn Region<'t>> {
+        Some(tables.arena.alloc(RegionWithout(
+            COMPILED.region(number, tables).unwrap(),
+            self.0,
+        )))
+    }
+
+    fn tick<'t>(&self, _: &'t Tables<'_>, _: &'t Inputs, _: &mut Effects<'_>) -> Option<()> {
+        None
+    }
+}
+
+struct RegionWithout<'t>(&'t mut dyn Region<'t>, &'static [bool]);
+
+impl<'t> Region<'t> for RegionWithout<'t> {
+    fn event(&mut self, event: usize) -> &mut dyn Event<'t> {
+        self.0.event(event)
+    }
+
+    fn examine(&self, event: usize, from: usize, agenda: &mut StageAgenda) {
+        self.0.examine(event, from, agenda);
+    }
+
+    fn run(
+        &mut self,
+        stage: usize,
+        rule: RuleId,
         tables: &'t Tables<'_>,
-        inputs: &'t Inputs,
         effects: &mut Effects<'_>,
     ) -> Option<()> {
-        COMPILED.tick_without(&self.0, tables, inputs, effects)
+        match self.1[rule.0 as usize] {
+            true => Some(()),
+            false => self.0.run(stage, rule, tables, effects),
+        }
     }
 }
 
@@ -67,7 +94,7 @@ impl Plans {
             }
             let planned = Planned::new(Arc::new(shipped))
                 .unwrap()
-                .compiled(Box::leak(Box::new(Without(skipped.collect()))));
+                .compiled(Box::leak(Box::new(Without(Vec::leak(skipped.collect())))));
             assert!(planned.is_compiled());
             planned
         });
@@ -100,7 +127,9 @@ pub struct Lockstep {
 
 impl Lockstep {
     pub fn of(plans: &Plans, mut options: Options) -> Result<Lockstep, RunError> {
-        let test = Node::of(&plans.test, options.clone())?;
+        let mut test = Node::of(&plans.test, options.clone())?;
+        // A NameNode would apply a slot of any cost, so tests require that it stays within the row limit.
+        test.limit_replicated_runs(true);
         for rel in &mut options.observe {
             *rel = plans.shipped_relation(*rel).unwrap_or(*rel);
         }

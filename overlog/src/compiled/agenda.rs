@@ -1,51 +1,48 @@
-//! Tracks which stages of a tick can produce anything.
-//!
-//! A command is an input of hundreds of rules, and few of them match. Entering a rule only to find that out costs several
-//! cache misses, so each stage has a few conditions, and runs only when all of them have been met.
+//! Tracks which stages of a region have met their conditions (`plan::conditions`), whether they are generated or
+//! interpreted.
 
-use crate::plan::guards::CONDITIONS;
-
-/// For 64 consecutive stages, a bit each, in one word per condition.
-type Word = [u64; CONDITIONS];
+use crate::plan::conditions::Word;
+use std::collections::BTreeSet;
 
 /// The stages that share a condition, with the position of each word.
 pub type Stages = [(usize, Word)];
 
-/// The state of `64 * WORDS` stages and `64 * RELATIONS` relations.
-pub struct Agenda<const WORDS: usize, const RELATIONS: usize> {
-    met: [Word; WORDS],
-    /// A bit for each event that has rows.
-    filled: [u64; RELATIONS],
+/// The stages of a region that can produce anything in this tick.
+pub struct StageAgenda {
+    /// For each 64 stages, the conditions on events that are met, and the stages that no empty table blocks.
+    words: Vec<(Word, u64)>,
+    /// For each stage, the number of its tables that are empty.
+    blockers: Vec<u16>,
     /// All stages before this one have had their turn.
     next: usize,
 }
 
-impl<const WORDS: usize, const RELATIONS: usize> Default for Agenda<WORDS, RELATIONS> {
-    fn default() -> Self {
-        Agenda {
-            met: [Word::default(); WORDS],
-            filled: [0; RELATIONS],
+impl StageAgenda {
+    pub(crate) fn new(stages: usize) -> StageAgenda {
+        StageAgenda {
+            words: vec![(Word::default(), u64::MAX); stages.div_ceil(64)],
+            blockers: vec![0; stages],
             next: 0,
         }
     }
-}
 
-impl<const WORDS: usize, const RELATIONS: usize> Agenda<WORDS, RELATIONS> {
-    /// Whether [`Agenda::fill`] was called for an event.
-    #[inline]
-    pub fn is_filled(&self, rel: usize) -> bool {
-        let word = self.filled.get(rel / 64);
-        word.is_some_and(|word| word & (1 << (rel % 64)) != 0)
+    /// Starts a tick.
+    pub(crate) fn reset(&mut self) {
+        self.words
+            .iter_mut()
+            .for_each(|(met, _)| *met = Word::default());
+        self.next = 0;
     }
 
-    /// Records that an event has rows, which meets a condition of these stages.
-    #[inline]
-    pub fn fill(&mut self, rel: usize, stages: &Stages) {
-        if !self.is_filled(rel)
-            && let Some(word) = self.filled.get_mut(rel / 64)
+    /// Records that one of a stage's tables has become empty, or no longer is.
+    pub(crate) fn block(&mut self, stage: usize, is_empty: bool) {
+        if let Some((count, (_, open))) = self
+            .blockers
+            .get_mut(stage)
+            .zip(self.words.get_mut(stage / 64))
         {
-            *word |= 1 << (rel % 64);
-            self.meet(stages);
+            *count = if is_empty { *count + 1 } else { *count - 1 };
+            *open = *open & !(1 << (stage % 64)) | u64::from(*count == 0) << (stage % 64);
         }
     }
 
@@ -53,25 +50,56 @@ impl<const WORDS: usize, const RELATIONS: usize> Agenda<WORDS, RELATIONS> {
     #[inline]
     pub fn meet(&mut self, stages: &Stages) {
         for (at, bits) in stages {
-            let words = self.met.get_mut(*at).into_iter().flatten();
-            words.zip(bits).for_each(|(word, bits)| *word |= bits);
+            if let Some((met, _)) = self.words.get_mut(*at) {
+                met.iter_mut()
+                    .zip(bits)
+                    .for_each(|(met, bits)| *met |= bits);
+            }
         }
     }
 
     /// The next stage whose conditions are met. A stage affects only later ones, so none gets a second turn.
     #[inline]
-    pub fn pop(&mut self) -> Option<usize> {
+    pub(crate) fn pop(&mut self) -> Option<usize> {
+        let (mut at, mut later) = (self.next / 64, u64::MAX << (self.next % 64));
         loop {
-            let (at, first) = (self.next / 64, self.next % 64);
-            let word = self.met.get(at)?;
-            let ready = word.iter().fold(u64::MAX << first, |all, met| all & met);
+            let (met, open) = self.words.get(at)?;
+            let ready = met.iter().fold(open & later, |all, met| all & met);
             if ready != 0 {
-                let stage = 64 * at + ready.trailing_zeros() as usize;
-                self.next = stage + 1;
-                return Some(stage);
+                self.next = 64 * at + ready.trailing_zeros() as usize + 1;
+                return Some(self.next - 1);
             }
-            self.next = 64 * (at + 1);
+            (at, later) = (at + 1, u64::MAX);
         }
+    }
+}
+
+/// A [`StageAgenda`] of `64 * WORDS` stages, and the events that have rows. Only older generated code uses it.
+pub struct Agenda<const WORDS: usize, const RELATIONS: usize>(StageAgenda, BTreeSet<usize>);
+
+impl<const WORDS: usize, const RELATIONS: usize> Default for Agenda<WORDS, RELATIONS> {
+    fn default() -> Self {
+        Agenda(StageAgenda::new(64 * WORDS), BTreeSet::new())
+    }
+}
+
+#[deprecated(note = "generate the rules again")]
+impl<const WORDS: usize, const RELATIONS: usize> Agenda<WORDS, RELATIONS> {
+    pub fn is_filled(&self, rel: usize) -> bool {
+        self.1.contains(&rel)
+    }
+
+    pub fn fill(&mut self, rel: usize, stages: &Stages) {
+        self.1.insert(rel);
+        self.0.meet(stages);
+    }
+
+    pub fn meet(&mut self, stages: &Stages) {
+        self.0.meet(stages);
+    }
+
+    pub fn pop(&mut self) -> Option<usize> {
+        self.0.pop()
     }
 }
 
@@ -81,12 +109,16 @@ mod tests {
 
     #[test]
     fn a_stage_runs_once_and_only_when_all_its_conditions_are_met() {
-        let mut agenda = Agenda::<40, 2>::default();
-        agenda.fill(70, &[(0, [0b110, 0b010, 0b110]), (39, [1 << 63; 3])]);
-        assert!(agenda.is_filled(70) && !agenda.is_filled(6));
+        let mut agenda = StageAgenda::new(40 * 64);
+        for (stage, is_empty) in [(2, true), (3, true), (3, true), (2, false), (3, false)] {
+            agenda.block(stage, is_empty);
+        }
+        agenda.meet(&[(0, [0b1110, 0b1010, 0b1110]), (39, [1 << 63; 3])]);
         assert_eq!(agenda.pop(), Some(1));
         agenda.meet(&[(0, [0b010, 0b110, 0b010]), (1, [1, 1, 0])]);
         let rest = Vec::from_iter(std::iter::from_fn(|| agenda.pop()));
         assert_eq!(rest, [2, 40 * 64 - 1]);
+        agenda.reset();
+        assert_eq!(agenda.pop(), None);
     }
 }

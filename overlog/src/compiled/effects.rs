@@ -1,4 +1,4 @@
-//! Collects the effects of a tick's compiled rules.
+//! Collects the effects of a region's rules in one tick.
 
 use crate::compiled::{Pack, Writer};
 use crate::engine::changes::{Changes, Set};
@@ -8,7 +8,7 @@ use bumpalo::Bump;
 
 /// Changes of tables, events of the next tick, messages, and the rows that the host observes.
 pub struct Effects<'e> {
-    arena: &'e Bump,
+    pub(crate) arena: &'e Bump,
     wanted: &'e [RelId],
     /// Changes of tables.
     pub changes: Changes<'e>,
@@ -16,8 +16,8 @@ pub struct Effects<'e> {
     pub passed_on: Vec<(RelId, Action, &'e [u8])>,
     /// Rows of the events that the host observes.
     pub observed: Vec<(RelId, Row)>,
-    /// How many rows each rule produced, if the node is traced.
-    pub(crate) firings: Option<Vec<(RuleId, u64)>>,
+    /// How many rows each rule produced.
+    pub(crate) firings: Vec<(RuleId, u64)>,
 }
 
 impl<'e> Effects<'e> {
@@ -29,7 +29,7 @@ impl<'e> Effects<'e> {
             changes: Changes::with_room(16),
             passed_on: Vec::new(),
             observed: Vec::new(),
-            firings: None,
+            firings: Vec::new(),
         }
     }
 
@@ -88,16 +88,20 @@ impl<'e> Effects<'e> {
 
     /// Counts the rows that a rule produced.
     pub fn fired(&mut self, rule: u32, rows: u64) {
-        if self.firings.is_some() && rows > 0 {
-            self.record_firings(rule, rows);
+        if rows > 0 {
+            self.firings.push((RuleId(rule), rows));
         }
     }
 
-    #[cold]
-    fn record_firings(&mut self, rule: u32, rows: u64) {
-        if let Some(firings) = &mut self.firings {
-            firings.push((RuleId(rule), rows));
-        }
+    /// A position for [`Effects::truncate`].
+    pub(crate) fn mark(&self) -> [usize; 3] {
+        [self.changes.len(), self.passed_on.len(), self.firings.len()]
+    }
+
+    pub(crate) fn truncate(&mut self, [changes, passed_on, firings]: [usize; 3]) {
+        self.changes.truncate(changes);
+        self.passed_on.truncate(passed_on);
+        self.firings.truncate(firings);
     }
 
     /// The events whose rows the host observes.

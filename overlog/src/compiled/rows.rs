@@ -1,6 +1,6 @@
 //! The events of a tick as typed rows.
 
-use crate::compiled::Tables;
+use crate::compiled::{B, Tables, Writer};
 use bumpalo::Bump;
 use bumpalo::collections::Vec;
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -105,6 +105,37 @@ impl<T: Copy + Eq + Hash> Filled<'_, T> {
             insert_place(&mut self.places, hash, at);
             self.rows.push(row);
         }
+    }
+}
+
+/// A typed row.
+pub trait Shape<'t>: Copy + Eq + Hash {
+    fn unpack(row: B<'t>) -> Self;
+    fn pack(&self, to: &mut Writer<'_>);
+}
+
+/// [`Rows`] of any type, as packed rows.
+pub trait Event<'t> {
+    fn count(&self) -> usize;
+    fn add(&mut self, row: B<'t>, t: &Tables<'t>);
+    fn packed(&self, at: usize, t: &Tables<'t>) -> B<'t>;
+}
+
+impl<'t, T: Shape<'t>> Event<'t> for Rows<'t, T> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn add(&mut self, row: B<'t>, t: &Tables<'t>) {
+        self.push(T::unpack(row), t);
+    }
+
+    fn packed(&self, at: usize, t: &Tables<'t>) -> B<'t> {
+        let mut out = Writer::new(t.arena, 128);
+        if let Some(row) = self.all().get(at) {
+            row.pack(&mut out);
+        }
+        out.end()
     }
 }
 

@@ -12,9 +12,6 @@ use bumpalo::Bump;
 use hashbrown::DefaultHashBuilder;
 use std::cell::{Cell, OnceCell, RefCell};
 
-/// A tick seldom reads more arrangements than this.
-const USUAL_SNAPSHOTS: usize = 32;
-
 /// The number of point lookups that are remembered, and the most bytes in their keys.
 const MEMOS: usize = 8;
 const MEMO_KEY: usize = 32;
@@ -29,6 +26,14 @@ struct Memo {
 
 /// A bound on the column after a prefix, and whether it is exclusive.
 pub type Range<'k> = Option<(&'k [u8], bool)>;
+
+/// The allocations of [`Tables`], which outlast it.
+#[derive(Default)]
+pub(crate) struct ReadBuffers {
+    /// The arrangements of which a snapshot was taken.
+    pub snapshots: Vec<usize>,
+    cursors: Vec<Cursor>,
+}
 
 /// The state that compiled rules read, and the arena in which they allocate.
 pub struct Tables<'s> {
@@ -66,7 +71,7 @@ impl<'s> Tables<'s> {
             hasher: DefaultHashBuilder::default(),
             tick,
             taken,
-            seen: RefCell::new(Vec::with_capacity(USUAL_SNAPSHOTS)),
+            seen: RefCell::default(),
             cursors: RefCell::default(),
             memos: Default::default(),
             found: Cell::new(0),
@@ -74,6 +79,21 @@ impl<'s> Tables<'s> {
             limit,
             gave_up: Cell::new(None),
         }
+    }
+
+    pub(crate) fn swap_buffers(&mut self, buffers: &mut ReadBuffers) {
+        std::mem::swap(self.seen.get_mut(), &mut buffers.snapshots);
+        std::mem::swap(self.cursors.get_mut(), &mut buffers.cursors);
+    }
+
+    /// `None` if the limit is exceeded.
+    pub(crate) fn rows_left(&self) -> Option<u64> {
+        self.limit.checked_sub(self.found.get())
+    }
+
+    /// Whether a recursive stratum may have derived this many distinct rows.
+    pub fn allows_recursion(&self, rows: usize) -> bool {
+        rows as u64 <= self.state.max_recursive_rows()
     }
 
     /// A column of `sys_tick`.
@@ -102,14 +122,13 @@ impl<'s> Tables<'s> {
         self.fired.take()
     }
 
-    /// Records the first rule that caused a fallback to dataflows.
-    #[cold]
+    #[deprecated(note = "generate the rules again")]
     pub fn give_up(&self, rule: u32) -> Option<()> {
-        self.gave_up.set(self.gave_up().or(Some(RuleId(rule))));
+        self.gave_up.set(self.gave_up.get().or(Some(RuleId(rule))));
         None
     }
 
-    /// The rule that caused a fallback to dataflows.
+    #[deprecated(note = "use `Node::given_up`")]
     pub fn gave_up(&self) -> Option<RuleId> {
         self.gave_up.get()
     }

@@ -43,6 +43,46 @@ pub struct Changes<'a> {
     pending: Vec<Pending<'a>>,
 }
 
+impl<'a> Pending<'a> {
+    fn value(&self) -> &'a [u8] {
+        match self.operation {
+            Operation::Delete => &[],
+            Operation::Insert(value) | Operation::Set(Set { value, .. }) => value,
+        }
+    }
+}
+
+impl Operation<'_> {
+    fn with(self, value: &[u8]) -> Operation<'_> {
+        match self {
+            Operation::Delete => Operation::Delete,
+            Operation::Insert(_) => Operation::Insert(value),
+            Operation::Set(Set {
+                column, add, rule, ..
+            }) => Operation::Set(Set {
+                column,
+                add,
+                value,
+                rule,
+            }),
+        }
+    }
+}
+
+/// [`Changes`] that own their bytes, as a channel requires.
+#[derive(Default)]
+pub(crate) struct Writes {
+    bytes: Vec<u8>,
+    /// Each with the lengths of its key and its value.
+    operations: Vec<(RelId, Operation<'static>, [usize; 2])>,
+}
+
+impl Writes {
+    pub fn len(&self) -> usize {
+        self.operations.len()
+    }
+}
+
 /// The outcome of applying changes.
 #[derive(Default)]
 pub struct Applied {
@@ -59,6 +99,48 @@ impl<'a> Changes<'a> {
     pub fn with_room(pending: usize) -> Changes<'a> {
         let pending = Vec::with_capacity(pending);
         Changes { pending }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.pending.truncate(len);
+    }
+
+    pub(crate) fn to_writes(&self) -> Writes {
+        let mut bytes = Vec::with_capacity(
+            self.pending
+                .iter()
+                .map(|p| p.key.len() + p.value().len())
+                .sum(),
+        );
+        let own = |pending: &Pending<'_>| {
+            let parts = [pending.key, pending.value()];
+            parts.iter().for_each(|part| bytes.extend_from_slice(part));
+            (
+                pending.rel,
+                pending.operation.with(&[]),
+                parts.map(<[u8]>::len),
+            )
+        };
+        let operations = self.pending.iter().map(own).collect();
+        Writes { bytes, operations }
+    }
+
+    pub(crate) fn extend(&mut self, writes: &'a Writes) {
+        let mut rest = writes.bytes.as_slice();
+        self.pending
+            .extend(writes.operations.iter().map(|&(rel, operation, lengths)| {
+                let [key, value] =
+                    lengths.map(|length| rest.split_off(..length).unwrap_or_default());
+                Pending {
+                    rel,
+                    key,
+                    operation: operation.with(value),
+                }
+            }));
     }
 
     /// Whether no changes are pending.

@@ -47,6 +47,8 @@ pub struct Flows {
     tables: BTreeMap<RelId, TableWriter>,
     /// For each relation that is a table, its number of rows.
     sizes: Vec<usize>,
+    /// A bit for each relation whose size is zero.
+    empty: Vec<u64>,
     /// For each arrangement of a table, that table.
     owners: Vec<Option<RelId>>,
     /// The digest of all replicated tables.
@@ -125,6 +127,7 @@ impl Flows {
             worker,
             tables,
             sizes: vec![0; program.relations.len()],
+            empty: vec![u64::MAX; program.relations.len().div_ceil(64)],
             digest: Digest::default(),
             seeds: seeds(&program),
             views,
@@ -144,7 +147,7 @@ impl Flows {
             touched: ids(&program)
                 .filter(|r| program.relation(*r).is_view())
                 .collect(),
-            listeners: Listeners::new(),
+            listeners: Listeners::default(),
             program,
         };
         // Views can have rows even if all tables are empty, through facts, negation and aggregates.
@@ -207,16 +210,24 @@ impl Flows {
     }
 
     fn resize(&mut self, table: RelId, rows: isize) {
-        if let Some(size) = self.sizes.get_mut(table.0 as usize) {
+        let (at, bit) = (table.0 as usize, table.0 % 64);
+        if let Some((size, word)) = self.sizes.get_mut(at).zip(self.empty.get_mut(at / 64)) {
             *size = size.saturating_add_signed(rows);
+            *word = *word & !(1 << bit) | u64::from(*size == 0) << bit;
         }
+    }
+
+    /// For the 64 relations from `64 * word` on, a bit each, which is set for a table without rows.
+    #[inline]
+    pub(crate) fn empty_tables(&self, word: usize) -> u64 {
+        self.empty.get(word).copied().unwrap_or_default()
     }
 
     /// Whether one of these tables has no rows.
     #[inline]
     pub(crate) fn any_is_empty<'t>(&self, tables: impl IntoIterator<Item = &'t RelId>) -> bool {
         let mut tables = tables.into_iter();
-        tables.any(|rel| self.sizes.get(rel.0 as usize) == Some(&0))
+        tables.any(|rel| self.empty_tables(rel.0 as usize / 64) >> (rel.0 % 64) & 1 == 1)
     }
 
     /// Whether an arrangement belongs to a table without rows.

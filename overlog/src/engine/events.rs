@@ -1,7 +1,6 @@
 //! The events of one tick: rows in a slab, sets by hash, hash indexes by column.
 
 use crate::packed;
-use crate::plan::guards::{ValueMask, value_bit};
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::cell::RefCell;
@@ -72,8 +71,6 @@ struct Distinct {
     /// One row for each value.
     rows: Vec<u32>,
     many: bool,
-    /// The bits of all values, also beyond `FEW`.
-    mask: ValueMask,
 }
 
 /// Tracking stops beyond this many distinct values.
@@ -115,7 +112,6 @@ impl EventRows {
                     column: *c,
                     rows: Vec::new(),
                     many: false,
-                    mask: 0,
                 })
                 .collect(),
             indexes: indexes
@@ -178,14 +174,10 @@ impl EventRows {
         for distinct in &mut all {
             let new = row.get(distinct.column);
             let old = |at: &u32| self.columns(*at as usize).get(distinct.column);
-            if !distinct.many {
-                if distinct.rows.iter().any(|at| old(at) == new) {
-                    continue;
-                }
+            if !distinct.many && !distinct.rows.iter().any(|at| old(at) == new) {
                 distinct.many = distinct.rows.len() == FEW;
                 distinct.rows.push(at);
             }
-            distinct.mask |= value_bit(new);
         }
         self.distinct = all;
     }
@@ -207,12 +199,6 @@ impl EventRows {
         };
         let value = |row: &u32| self.columns(*row as usize).get(distinct.column);
         distinct.rows.iter().any(|row| wanted(value(row)))
-    }
-
-    /// The bits of the values of the tracked column `at`.
-    #[inline]
-    pub(crate) fn mask(&self, at: usize) -> ValueMask {
-        self.distinct.get(at).map_or(ValueMask::MAX, |d| d.mask)
     }
 
     /// Whether the row is present.
@@ -261,7 +247,7 @@ impl EventRows {
         self.set.clear();
         for distinct in &mut self.distinct {
             distinct.rows.clear();
-            (distinct.many, distinct.mask) = (false, 0);
+            distinct.many = false;
         }
         for index in &mut self.indexes {
             let index = index.get_mut();

@@ -142,7 +142,7 @@ fn write_cluster(
     lines.push(format!("{indent}}}"));
 }
 
-fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

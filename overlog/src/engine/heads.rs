@@ -37,7 +37,7 @@ pub(crate) struct RuleOutput {
 }
 
 /// A buffer of more than this many bytes is freed instead of reused.
-pub(crate) const MAX_REUSED_BYTES: usize = 1 << 20;
+const MAX_REUSED_BYTES: usize = 1 << 20;
 
 impl RuleOutput {
     /// The rows, with the ends of their columns if those are known.
@@ -63,7 +63,7 @@ impl RuleOutput {
     }
 }
 
-/// Evaluates a rule outside any dataflow, for some rows of its driving event. Traces use this for their probes.
+/// Evaluates a rule for some rows of its driving event.
 #[allow(clippy::too_many_arguments)] // the parts of a node, borrowed one by one
 pub(crate) fn drive(
     state: &impl World,
@@ -93,7 +93,7 @@ pub(crate) fn drive(
 }
 
 /// Evaluates the head for one binding of the body.
-pub(crate) fn add(
+fn add(
     state: &impl World,
     program: &Program,
     plan: &EventRule,

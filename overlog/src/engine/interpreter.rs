@@ -1,5 +1,4 @@
-//! Interprets planned terms against arrangements, events and on-demand views. The operators of event rules use it for
-//! their stages.
+//! Interprets planned terms against arrangements, events and on-demand views.
 
 use crate::engine::agg::{Acc, Arguments};
 use crate::engine::events::{Columns, EventRows};
@@ -111,15 +110,6 @@ impl Machine {
         &self.slots
     }
 
-    pub(crate) fn slots_mut(&mut self) -> &mut Values {
-        &mut self.slots
-    }
-
-    /// The error of a failed expression in the current binding.
-    pub(crate) fn pending_error(&self) -> Option<&str> {
-        self.poison.as_ref().map(|poison| poison.message.as_str())
-    }
-
     pub fn set(&mut self, slot: usize, bytes: &[u8]) {
         self.slots.set(slot, bytes);
     }
@@ -143,34 +133,8 @@ impl Machine {
         body: &Body,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
     ) -> Result<(), Stop> {
-        self.run_steps(world, &body.steps, false, emit)
-    }
-
-    /// Runs a part of a body for a binding that may already have an error. Unlike [`Machine::run`], it also emits the
-    /// bindings that have a [`Machine::pending_error`].
-    pub(crate) fn run_part<W: World>(
-        &mut self,
-        world: &W,
-        steps: &[Step],
-        error: Option<&str>,
-        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
-    ) -> Result<(), Stop> {
-        self.poison = error.map(|message| Poison {
-            frames: 0,
-            message: message.to_owned(),
-        });
-        self.run_steps(world, steps, true, emit)
-    }
-
-    fn run_steps<W: World>(
-        &mut self,
-        world: &W,
-        steps: &[Step],
-        emits_errors: bool,
-        emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
-    ) -> Result<(), Stop> {
         let (base, mark) = (self.frames.len(), self.slots.mark());
-        let outcome = self.go(world, steps, base, emits_errors, emit);
+        let outcome = self.go(world, &body.steps, base, emit);
         self.release(base);
         self.slots.release(mark);
         outcome
@@ -183,7 +147,6 @@ impl Machine {
         world: &W,
         steps: &[Step],
         base: usize,
-        emits_errors: bool,
         emit: &mut dyn FnMut(&mut Machine) -> Result<bool, Stop>,
     ) -> Result<(), Stop> {
         let mut next = Some(0);
@@ -191,7 +154,7 @@ impl Machine {
             let forward = match steps.get(at) {
                 Some(step) => self.enter(world, step, at)?,
                 None => {
-                    if let Some(p) = self.poison.as_ref().filter(|_| !emits_errors) {
+                    if let Some(p) = &self.poison {
                         self.errors.push(p.message.clone());
                     } else if !emit(self)? {
                         return Ok(());

@@ -79,9 +79,20 @@ impl Inner {
 #[derive(Default)]
 pub struct LazyViews {
     inner: RefCell<Inner>,
+    /// The most rows that the iterations of a cyclic goal may derive together.
+    pub(crate) max_rows: Option<u64>,
 }
 
 impl LazyViews {
+    pub(crate) fn new(max_rows: u64) -> LazyViews {
+        let (inner, max_rows) = (RefCell::default(), Some(max_rows));
+        LazyViews { inner, max_rows }
+    }
+
+    pub(crate) fn has_errors(&self) -> bool {
+        !self.inner.borrow().errors.is_empty()
+    }
+
     /// Discards the memoized answers of on-demand views.
     pub fn clear(&self) {
         let mut inner = self.inner.borrow_mut();
@@ -184,6 +195,7 @@ fn fixpoint<W: World>(
 ) -> Result<Rc<Vec<Row>>, Stop> {
     let outer_low = std::mem::replace(&mut views.inner.borrow_mut().low, usize::MAX);
     let mut rows = start.unwrap_or_else(|| Rc::clone(&views.inner.borrow().no_rows));
+    let mut budget = views.max_rows.unwrap_or(u64::MAX);
     loop {
         {
             let mut inner = views.inner.borrow_mut();
@@ -223,6 +235,7 @@ fn fixpoint<W: World>(
             inner.round += 1;
             return Ok(rows);
         }
+        budget = budget.checked_sub(rows.len() as u64).ok_or(Stop::Limit)?;
         inner.round += 1;
     }
 }

@@ -15,11 +15,13 @@ pub(crate) trait Listener {
 /// A listener is removed by dropping it.
 pub(crate) struct Listeners<L: ?Sized>(Vec<Weak<L>>);
 
-impl<L: Listener + ?Sized> Listeners<L> {
-    pub fn new() -> Self {
+impl<L: ?Sized> Default for Listeners<L> {
+    fn default() -> Self {
         Listeners(Vec::new())
     }
+}
 
+impl<L: Listener + ?Sized> Listeners<L> {
     pub fn add(&mut self, listener: Rc<L>) {
         self.0.retain(|listener| listener.strong_count() > 0);
         self.0.push(Rc::downgrade(&listener));

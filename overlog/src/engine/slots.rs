@@ -15,7 +15,7 @@ const FEW_COLUMNS: usize = 3;
 const MAX_ROW_COPY: usize = 256;
 
 /// The start and end of a value in a buffer.
-pub(crate) type Place = (usize, usize);
+type Place = (usize, usize);
 
 /// Packed values in a buffer that is used as a stack.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub struct Values {
 impl Slots for Values {
     #[inline]
     fn slot(&self, at: usize) -> &[u8] {
-        self.at(self.place_of(at))
+        self.at(self.places.get(at).copied().unwrap_or_default())
     }
 }
 
@@ -58,24 +58,14 @@ impl Values {
         self.place(slot, (start, self.bytes.len()));
     }
 
-    /// Exchanges the buffer, so that variables can be placed in a batch of bindings without copying it.
-    pub(crate) fn swap_bytes(&mut self, bytes: &mut Vec<u8>) {
-        std::mem::swap(&mut self.bytes, bytes);
-    }
-
     #[inline]
-    pub(crate) fn at(&self, (start, end): Place) -> &[u8] {
+    fn at(&self, (start, end): Place) -> &[u8] {
         self.bytes.get(start..end).unwrap_or_default()
-    }
-
-    #[inline]
-    pub(crate) fn place_of(&self, slot: usize) -> Place {
-        self.places.get(slot).copied().unwrap_or_default()
     }
 
     /// Sets a variable to a value that is already in the buffer.
     #[inline]
-    pub(crate) fn place(&mut self, slot: usize, place: Place) {
+    fn place(&mut self, slot: usize, place: Place) {
         if let Some(p) = self.places.get_mut(slot) {
             *p = place;
         }

@@ -64,7 +64,7 @@ impl State {
             tick_row: RefCell::default(),
             steps: Cell::new(0),
             limit: Cell::new(u64::MAX),
-            lazy: LazyViews::default(),
+            lazy: LazyViews::new(options.max_rows),
         })
     }
 
@@ -143,12 +143,16 @@ impl State {
 
     /// Discards the tick's events and the memoized answers of on-demand views.
     pub fn clear_events(&self) {
+        self.clear_event_rows();
+        self.lazy.clear();
+    }
+
+    pub(crate) fn clear_event_rows(&self) {
         for rel in self.filled.borrow_mut().drain(..) {
             if let Some(rows) = self.events.get(rel.0 as usize) {
                 rows.borrow_mut().clear();
             }
         }
-        self.lazy.clear();
     }
 
     /// Discards the memoized answers of on-demand views.
@@ -159,6 +163,27 @@ impl State {
     /// The rules of on-demand views in which an expression has failed since the last call, each with a message.
     pub(crate) fn take_lazy_errors(&self) -> impl Iterator<Item = (String, String)> + use<> {
         self.lazy.take_errors().into_iter()
+    }
+
+    pub(crate) fn has_lazy_errors(&self) -> bool {
+        self.lazy.has_errors()
+    }
+
+    /// The most distinct rows that one recursion may derive. It applies even if the rows read are not limited.
+    pub(crate) fn max_recursive_rows(&self) -> u64 {
+        self.lazy.max_rows.unwrap_or(u64::MAX)
+    }
+
+    /// Sets `sys_tick` and the limit of rows read, and forgets the errors of reads between ticks.
+    pub(crate) fn begin_tick(&self, tick: [i64; 3], limit: u64) {
+        let row = &mut *self.tick_row.borrow_mut();
+        row.clear();
+        tick.into_iter()
+            .for_each(|n| crate::packed::pack_int(n, row));
+        self.set_limit(limit);
+        if self.has_lazy_errors() {
+            self.lazy.take_errors();
+        }
     }
 
     /// Sets the row of `sys_tick`.

@@ -57,6 +57,47 @@ impl DataflowStatistics {
     }
 }
 
+/// The totals of one operator of the event rules' dataflow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OperatorStatistics {
+    pub id: usize,
+    pub name: String,
+    /// The operators that have a channel to it.
+    pub inputs: Vec<usize>,
+    /// The events that a region receives.
+    pub events: Vec<String>,
+    /// The ticks in which it had input.
+    pub steps: u64,
+    pub rows_in: u64,
+    pub rows_out: u64,
+    /// This includes the views that it has stepped. Zero without a [`Clock`].
+    pub time_ns: u64,
+}
+
+impl OperatorStatistics {
+    /// The name of the catalog relation.
+    pub const RELATION: &str = "sys_operator";
+
+    /// Its declaration, for [`Host::sources`](crate::Host::sources).
+    pub const DECLARATION: &str = "view sys_operator(Id: int, Name: string, Steps: int, RowsIn: int, RowsOut: int, \
+                                   TimeNs: int, Inputs: list, Events: list);";
+
+    /// Its row in that relation.
+    pub fn row(&self) -> Vec<Value> {
+        let int = |n: u64| Value::Int(n.cast_signed());
+        let mut row = vec![int(self.id as u64), Value::str(&self.name)];
+        row.extend([self.steps, self.rows_in, self.rows_out, self.time_ns].map(int));
+        row.push(Value::list(Vec::from_iter(
+            self.inputs.iter().map(|id| int(*id as u64)),
+        )));
+        row.push(Value::list(Vec::from_iter(
+            self.events.iter().map(Value::str),
+        )));
+        row
+    }
+}
+
 /// Returns the rows and bytes that an operator stores.
 type Gauge = Box<dyn Fn() -> (usize, usize)>;
 

@@ -605,7 +605,7 @@ impl Function<'_> {
                 let add = format!("add({})", convert(x, tx, Ty::Int));
                 make("Sum".into(), add, "end()?", Ty::Int, false)
             }
-            // Floats are left to the dataflow engine.
+            // Floats are left to the interpreter.
             AggOp::Avg => {
                 let add = "add(None::<i64>?)".to_string();
                 let end = "end().and(None::<B<'t>>)?";

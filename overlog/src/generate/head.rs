@@ -190,7 +190,7 @@ impl Function<'_> {
                 HeadArg::Any => {}
             }
         }
-        // A failed argument abandons the tick, so a partly updated group is never used.
+        // A failed argument abandons the stage, so a partly updated group is never used.
         let adds: String = (0..)
             .zip(&aggregates)
             .map(|(n, a)| format!("group.{n}.{}; ", a.add))

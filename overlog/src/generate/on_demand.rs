@@ -44,15 +44,13 @@ impl<'p> Plans<'p> {
 
     /// Emits the view functions that rules call, directly or indirectly.
     pub fn on_demand(&self, out: &mut String) -> Result<(), RunError> {
-        let (mut written, mut rows) = (BTreeSet::new(), BTreeSet::new());
+        let mut written = BTreeSet::new();
         loop {
             let asked = self.asked.borrow().difference(&written).next().cloned();
             let Some(asked) = asked else {
                 return Ok(());
             };
-            if rows.insert(asked.0) {
-                self.row(asked.0, out);
-            }
+            self.row(asked.0, out);
             self.view(&asked, out)?;
             written.insert(asked);
         }

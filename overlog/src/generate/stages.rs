@@ -1,10 +1,10 @@
-//! Emits a tick's stages in execution order: event strata first, then rules with other effects. A stage is one rule or a
-//! recursive component.
+//! Emits the functions of a region's stages.
 
-use super::conditions::Conditions;
 use super::function::Function;
 use super::plans::{Plans, add};
-use crate::ir::{Action, RelId, Rule};
+use crate::ir::{RelId, Rule};
+use crate::plan::conditions::Conditions;
+use crate::plan::regions::Region;
 use crate::plan::{Driven, EventRule, Operand, Source, Step};
 
 /// The arguments of all functions that run rules.
@@ -15,31 +15,18 @@ const MODULE_BYTES: usize = 1 << 18;
 
 type PlannedRule<'p> = (&'p EventRule, &'p Rule);
 
-impl<'p> Plans<'p> {
-    /// The rules of each stage, and the events of its stratum.
-    fn order(&self) -> Vec<(Vec<PlannedRule<'p>>, &'p [RelId])> {
-        let (schedule, mut stages) = (self.schedule, Vec::new());
-        let with_rule =
-            |plan: &'p EventRule| Some((plan, self.program.rules.get(plan.rule.0 as usize)?));
-        for (component, members) in schedule.strata.components.iter().enumerate() {
-            let plans = schedule.of_component.get(component).into_iter().flatten();
-            let rules = plans.filter_map(|at| with_rule(schedule.plans.get(*at)?));
-            match schedule.strata.recursive.contains(&component) {
-                true => stages.push((rules.collect(), members.as_slice())),
-                false => stages.extend(rules.map(|rule| (vec![rule], members.as_slice()))),
-            }
-        }
-        let all = schedule.plans.iter().filter_map(with_rule);
-        let effects = all.filter(|(_, rule)| rule.head.action != Action::Emit);
-        stages.extend(effects.map(|rule| (vec![rule], &[][..])));
-        stages
-    }
-
-    pub(super) fn stages(&self, out: &mut String) {
-        let (mut table, mut conditions) = (Vec::new(), Conditions::new(self));
+impl Plans<'_> {
+    pub(super) fn stages(&self, region: &Region, out: &mut String) {
+        let (mut table, conditions) = (Vec::new(), &region.conditions);
         let (mut module, mut start) = (0, out.len());
         out.push_str("mod m0 { use super::*;\n");
-        for (rules, members) in self.order() {
+        for planned in &region.stages {
+            let rules = Vec::from_iter(
+                planned
+                    .plans
+                    .iter()
+                    .filter_map(|at| self.schedule.rule(self.program, *at)),
+            );
             let (stage, Some(&(plan, rule))) = (table.len(), rules.first()) else {
                 continue;
             };
@@ -47,14 +34,9 @@ impl<'p> Plans<'p> {
                 (module, start) = (module + 1, out.len());
                 add(out, format_args!("}}\nmod m{module} {{ use super::*;\n"));
             }
-            let body = if self.is_recursive(rule) {
-                for (plan, _) in &rules {
-                    conditions.add_recursive(stage, plan);
-                }
-                self.recursive(&rules, members, &conditions, out)
-            } else {
-                conditions.add_rule(stage, plan);
-                self.single((plan, rule), &conditions, out)
+            let body = match planned.is_recursive {
+                true => self.recursive(&rules, &planned.derives, conditions, out),
+                false => self.single((plan, rule), conditions, out),
             };
             let name = &rule.name;
             add(
@@ -63,23 +45,16 @@ impl<'p> Plans<'p> {
                     "\n// {name}\npub(super) fn s{stage}<'t>({ARGS}) -> Run {{\n{body}}}\n"
                 ),
             );
-            table.push(format!("(m{module}::s{stage}, {})", identity((plan, rule))));
+            table.push(format!("m{module}::s{stage}"));
         }
         out.push_str("}\n");
-        conditions.emit(out);
         let (count, table) = (table.len(), table.join(",\n"));
-        let (words, relations) = (
-            count.div_ceil(64),
-            self.program.relations.len().div_ceil(64),
-        );
         add(
             out,
             format_args!(
                 "
 type Stage = for<'t, 'a, 'b> fn(&mut Events<'t>, &'t Tables<'a>, &mut Effects<'b>) -> Run;
-static STAGES: [(Stage, u32, Option<u32>); {count}] = [{table}];
-const WORDS: usize = {words};
-const RELATIONS: usize = {relations};
+static STAGES: [Stage; {count}] = [{table}];
 "
             ),
         );
@@ -89,11 +64,14 @@ const RELATIONS: usize = {relations};
     fn single(
         &self,
         (plan, rule): PlannedRule<'_>,
-        conditions: &Conditions<'_>,
+        conditions: &Conditions,
         out: &mut String,
     ) -> String {
-        let guard = ready(&conditions.unchecked(plan), plan)
-            .map(|ready| format!("    if !({ready}) {{ return Some(()); }}\n"));
+        let guard = ready(
+            &conditions.unchecked(self.program, self.schedule, plan),
+            &[],
+        )
+        .map(|ready| format!("    if !({ready}) {{ return Some(()); }}\n"));
         let body = match drivers(plan, conditions).as_slice() {
             [(_, only)] => Function::body_of(self, plan, rule, only),
             several => self.call_smallest((plan, rule), several, out),
@@ -106,12 +84,12 @@ const RELATIONS: usize = {relations};
         &self,
         rules: &[PlannedRule<'_>],
         members: &[RelId],
-        conditions: &Conditions<'_>,
+        conditions: &Conditions,
         out: &mut String,
     ) -> String {
         let mut calls = String::new();
         for &(plan, rule) in rules {
-            let ready = ready(&plan.events, plan).unwrap_or_else(|| "true".into());
+            let ready = ready(&plan.events, &plan.tables).unwrap_or_else(|| "true".into());
             let mut cases = Vec::new();
             for (d, driven) in plan.drivers.iter().enumerate() {
                 if let Some(m) = members.iter().position(|m| *m == driven.rel) {
@@ -128,10 +106,10 @@ const RELATIONS: usize = {relations};
                     self.call_smallest((plan, rule), &drivers(plan, conditions), out),
                 ));
             }
-            let rule = identity((plan, rule));
+            let rule = plan.rule.0;
             for (is_due, call) in cases {
                 calls += &format!(
-                    "        if {is_due} && {ready} {{ need!(finish({call}, {rule}, e, t, out)); }}\n"
+                    "        if {is_due} && {ready} {{ need!({call}); out.fired({rule}, t.take_fired()); }}\n"
                 );
             }
         }
@@ -139,13 +117,14 @@ const RELATIONS: usize = {relations};
             .iter()
             .map(|m| format!("e.r{}.len(), ", m.0))
             .collect();
-        let count = members.len();
+        let (count, total) = (members.len(), sizes.replace(',', " +") + "0");
         format!(
-            "    let (mut first, mut seen) = (true, [0_usize; {count}]);
+            "    let (mut first, mut seen, received) = (true, [0_usize; {count}], {total});
     loop {{
         let sizes = [{sizes}];
 {calls}        (first, seen) = (false, sizes);
         if [{sizes}] == seen {{ return Some(()); }}
+        if !t.allows_recursion({total} - received) {{ return None; }}
     }}
 "
         )
@@ -209,17 +188,11 @@ const RELATIONS: usize = {relations};
     }
 }
 
-/// A rule's number and the event that it emits, as arguments of the generated `finish`.
-fn identity((plan, rule): PlannedRule<'_>) -> String {
-    let event = (rule.head.action == Action::Emit).then_some(rule.head.rel.0);
-    format!("{}, {event:?}", plan.rule.0)
-}
-
-/// The condition that some events and all of a rule's tables have rows, if there are any.
-fn ready(events: &[RelId], plan: &EventRule) -> Option<String> {
+/// The condition that some events and tables have rows, if there are any.
+fn ready(events: &[RelId], tables: &[RelId]) -> Option<String> {
     let mut all = Vec::from_iter(events.iter().map(|rel| format!("!e.r{}.is_empty()", rel.0)));
-    if !plan.tables.is_empty() {
-        let tables = Vec::from_iter(plan.tables.iter().map(|rel| rel.0));
+    if !tables.is_empty() {
+        let tables = Vec::from_iter(tables.iter().map(|rel| rel.0));
         all.push(format!("t.have_rows(&{tables:?})"));
     }
     (!all.is_empty()).then(|| all.join(" && "))
@@ -227,11 +200,11 @@ fn ready(events: &[RelId], plan: &EventRule) -> Option<String> {
 
 /// The events from which a rule may start. One suffices if its plan begins with hash joins of all others, because
 /// another start would have to read the same rows to index them.
-fn drivers<'p>(plan: &'p EventRule, conditions: &Conditions<'_>) -> Vec<(usize, &'p Driven)> {
+fn drivers<'p>(plan: &'p EventRule, conditions: &Conditions) -> Vec<(usize, &'p Driven)> {
     let all = plan.drivers.iter().enumerate();
     let rarest = all
         .clone()
-        .min_by_key(|(_, driven)| conditions.readers(driven.rel));
+        .min_by_key(|(_, driven)| conditions.readers.get(&driven.rel));
     match rarest.filter(|(_, driven)| starts_with_hash_joins(driven)) {
         Some(only) => vec![only],
         None => all.collect(),

@@ -61,7 +61,7 @@ pub fn shape_name(relation: &Relation) -> String {
         Ty::Bool => 'b',
         Ty::Packed(_) => 'p',
     });
-    "Shape".chars().chain(letters).collect()
+    "Row_".chars().chain(letters).collect()
 }
 
 fn lifetime(relation: &Relation) -> &'static str {

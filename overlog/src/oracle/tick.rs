@@ -27,8 +27,12 @@ impl Node {
             put(&mut state.world, id, rows);
         }
         for component in &self.events {
+            if state.is_log_entry {
+                (done.rows, done.is_unlimited) = (0, !component.recursive());
+            }
             self.fixpoint(component, &mut state.world, &mut done)?;
         }
+        done.is_unlimited = state.is_log_entry;
         self.require_views(state)?;
         for id in &self.options.observe {
             done.observed.extend(
@@ -124,7 +128,7 @@ impl Node {
             done.fired.insert(rule.name.clone());
         }
         done.rows += rows as u64;
-        if done.rows > self.options.max_rows {
+        if done.rows > self.options.max_rows && !done.is_unlimited {
             let limit = format!("{} rows in a tick", self.options.max_rows);
             let rules = done.fired.iter().cloned().collect::<Vec<_>>().join(", ");
             return Err(RunError::Limit { limit, rules });

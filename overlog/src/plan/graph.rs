@@ -1,6 +1,6 @@
 //! Strata: the strongly connected components of the dependency graph, in topological order.
 
-use crate::ir::{Action, Program, RelId, Rule, Term};
+use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The strata of some relations.
@@ -45,6 +45,36 @@ pub fn through(program: &Program, mut left: BTreeSet<RelId>) -> BTreeSet<RelId> 
             for rule in rules.get(&rel).into_iter().flatten() {
                 reads(&rule.body, &mut left);
             }
+        }
+    }
+    all
+}
+
+/// Each replicated table with its event.
+fn replicated_tables(program: &Program) -> impl Iterator<Item = (RelId, RelId)> {
+    let all = (0..).map(RelId).zip(&program.relations);
+    all.filter_map(|(rel, relation)| match relation.kind {
+        RelKind::Table(TableClass::Replicated { by }) => Some((rel, by)),
+        _ => None,
+    })
+}
+
+/// The events by which tables are replicated.
+pub(crate) fn log_events(program: &Program) -> BTreeSet<RelId> {
+    replicated_tables(program).map(|(_, by)| by).collect()
+}
+
+/// The replicated tables, and the relations between them and their log events.
+pub(crate) fn replicated(program: &Program) -> BTreeSet<RelId> {
+    let mut inputs = BTreeMap::<RelId, BTreeSet<RelId>>::new();
+    for rule in &program.rules {
+        reads(&rule.body, inputs.entry(rule.head.rel).or_default());
+    }
+    let (mut all, log) = (BTreeSet::new(), log_events(program));
+    let mut left = Vec::from_iter(replicated_tables(program).map(|(table, _)| table));
+    while let Some(rel) = left.pop() {
+        if !log.contains(&rel) && all.insert(rel) {
+            left.extend(inputs.get(&rel).into_iter().flatten());
         }
     }
     all

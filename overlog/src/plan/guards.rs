@@ -9,12 +9,6 @@ use crate::plan::fold::folded;
 use crate::plan::order::expr_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of conditions that schedule a compiled rule. A rule that has fewer repeats them.
-pub(crate) const CONDITIONS: usize = 3;
-
-/// The leading bytes of a value that decide its bit in a [`ValueMask`].
-const HASHED_BYTES: usize = 24;
-
 /// A condition on one column that some row of an event must meet for a rule to fire.
 #[derive(Clone, Debug)]
 pub struct Guard {
@@ -30,16 +24,6 @@ enum Wanted {
     Value(Vec<u8>),
     /// Conditions on one variable.
     Tests(VarId, Vec<Expr>),
-}
-
-/// A Bloom filter of packed values, with one bit for each.
-pub(crate) type ValueMask = u64;
-
-/// The hash is not seeded, because all replicas must skip the same rules to count the same rows.
-#[inline]
-pub(crate) fn value_bit(value: &[u8]) -> ValueMask {
-    let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    1 << (value.iter().take(HASHED_BYTES).fold(0, add) >> (u64::BITS - ValueMask::BITS.ilog2()))
 }
 
 /// The only packed values for which a condition on one variable can hold, if it lists them. Such a condition never fails
@@ -85,13 +69,6 @@ impl Guard {
         }
     }
 
-    /// The bits of all values that the guard admits, or more.
-    pub(super) fn mask(&self, functions: &[Function]) -> ValueMask {
-        self.values(functions).map_or(ValueMask::MAX, |values| {
-            values.iter().fold(0, |mask, value| mask | value_bit(value))
-        })
-    }
-
     /// Whether a row with this value could match. An evaluation error counts as a match, so that the rule reports it.
     pub fn admits(&self, value: &[u8], functions: &[Function]) -> bool {
         match &self.wanted {
@@ -131,7 +108,7 @@ pub fn of(
 }
 
 /// The tables that must have rows for a rule to fire. Those of features that are not in use are empty.
-pub(super) fn tables(program: &Program, rule: &Rule) -> Vec<RelId> {
+pub(crate) fn tables(program: &Program, rule: &Rule) -> Vec<RelId> {
     let atoms = rule.body.iter().filter_map(|term| match term {
         Term::Atom(atom) => Some(atom.rel),
         _ => None,

@@ -76,7 +76,7 @@ impl Schedule {
             .for_each(|r| graph::reads(&r.body, &mut read));
         let sys = |name: &str| program.find(name).filter(|r| read.contains(r));
         let schedule = Schedule {
-            triggers: Triggers::new(&plans, &strata, &of_component, &program.functions),
+            triggers: Triggers::new(&plans, &strata, &of_component),
             plans,
             strata,
             of_component,
@@ -91,6 +91,16 @@ impl Schedule {
             violation_event: program.find("sys_violation"),
         };
         Ok((schedule, indexes))
+    }
+
+    /// One of `plans`, with its rule.
+    pub(crate) fn rule<'a>(
+        &'a self,
+        program: &'a Program,
+        at: usize,
+    ) -> Option<(&'a EventRule, &'a Rule)> {
+        let plan = self.plans.get(at)?;
+        Some((plan, program.rules.get(plan.rule.0 as usize)?))
     }
 
     /// The events of a stratum.

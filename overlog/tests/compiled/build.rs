@@ -1,4 +1,4 @@
-//! Generates random programs, and compiles their event rules and those of `views.olg` to Rust.
+//! Generates random programs, and compiles their event rules and those of the files here to Rust.
 #![allow(
     dead_code,
     clippy::disallowed_methods,
@@ -24,7 +24,6 @@ const PROGRAMS: u64 = 48;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rerun-if-changed=views.olg");
     println!("cargo::rerun-if-changed=suite/generator.rs");
     println!("cargo::rerun-if-changed=suite/generator");
     println!("cargo::rerun-if-env-changed=BOOMFS_TEST_SCALE");
@@ -38,12 +37,13 @@ fn main() {
         let rules: Vec<Vec<u8>> = (0..4 + number % 12).map(|_| bytes(100)).collect();
         suite::generator::program(&keys, &rules).join("\n")
     });
-    // Few random programs fail at run time, so one fixed program divides by its input.
-    let failing =
-        "event e1(A: int); event e0(A: int, B: int); divides: e0(X, 6 / X) :- e1(X);".to_owned();
-    let own = include_str!("views.olg").to_owned();
+    let fixed = [
+        include_str!("failing.olg"),
+        include_str!("log.olg"),
+        include_str!("views.olg"),
+    ];
     let (mut modules, mut list) = (String::new(), String::new());
-    for (number, text) in random.chain([failing, own]).enumerate() {
+    for (number, text) in random.chain(fixed.map(str::to_owned)).enumerate() {
         let mut sources = Sources::new();
         sources.add("test.olg", text.as_str());
         let (program, _) =

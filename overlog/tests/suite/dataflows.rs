@@ -1,7 +1,6 @@
 //! The statistics and the operator graphs of dataflows.
 
 use super::harness::{Host, program};
-use super::subject::{self, Variant};
 use overlog::engine::graph::{Dataflow, Edge, Graph, Operator};
 use overlog::node::{DataflowStatistics, Node, Planned};
 use std::cell::Cell;
@@ -94,79 +93,84 @@ const RULES: &str = "table edge(From: int, To: int); table blocked(Node: int); e
     blocks: blocked(N) :- unused(From), edge(From, Via), notin blocked(Via), edge(Via, N), blocked(From);";
 
 #[test]
-fn event_rules_have_an_operator_for_each_join() {
-    let graph = Planned::new(program(RULES)).unwrap().dataflow().graph();
-    let expected = "rule begins on start: 1 operator
-  1 FlatMap, emit reached
+fn rules_with_the_same_inputs_share_an_operator() {
+    let graph = Planned::new(program(RULES)).unwrap().graph();
+    let expected = "rule events: 5 operators
+  1 Input
+  2 3 rules on start <- 1
+  3 1 rule on unused <- 1
+  4 Effects <- 1, 2, 3
+  5 Tables <- 4
 
-rule counts on reached: 1 operator
-  1 Reduce, emit total
-
-rule blocks on unused: 2 operators
-  1 HalfJoin blocked, HalfJoin edge, AntiJoin blocked
-  2 HalfJoin edge, insert blocked <- 1
-
-rule recursion of reached: 2 operators
-  1 Feedback reached <- 2
-  2 HalfJoin edge, AntiJoin blocked, emit reached <- 1
-
-4 dataflows, 6 operators";
+1 dataflow, 5 operators";
     assert_eq!(graph.unwrap().text(), expected);
 }
 
 #[test]
-fn only_rules_with_input_have_dataflows() {
-    let mut n = Host::<Variant<subject::Dataflow>>::new(RULES);
-    assert_eq!(n.node.0.dataflow_statistics(), []);
+fn only_operators_with_input_run() {
+    let mut n = Host::<Node>::with(RULES, |options| options.observe.clear());
+    let now = Cell::new(0);
+    n.node
+        .set_clock(Rc::new(move || now.replace(now.get() + 7)));
+    n.run(&[("start", row![1]), ("start", row![2])]);
     n.run(&[("start", row![1])]);
-    assert!(
-        n.last
-            .observed
-            .contains(&(n.rel("total"), overlog::Row::new(&[3.into()])))
+    let all = n.node.operator_statistics();
+    let found = Vec::from_iter(
+        all.iter()
+            .map(|o| (o.steps, o.rows_in, o.rows_out, o.time_ns)),
     );
-    let all = n.node.0.dataflow_statistics();
-    let found = Vec::from_iter(all.iter().map(|d| (d.name.as_str(), d.kind, d.operators)));
-    let expected = [
-        ("begins on start", "rule", 1),
-        ("counts on reached", "rule", 1),
-        ("recursion of reached", "rule", 2),
-    ];
-    assert_eq!(found, expected);
-    assert!(all.iter().all(|d| d.steps > 0));
+    // Input has also had `sys_start`.
+    let idle = (0, 0, 0, 0);
+    assert_eq!(found, [(3, 4, 3, 14), (2, 3, 0, 14), idle, idle, idle]);
+}
+
+/// This relies on the order in which timely schedules operators.
+#[test]
+fn a_region_runs_after_all_that_can_send_to_it() {
+    // A chain with more inputs than there are regions, written backward.
+    let link = |n: i64| {
+        format!(
+            "event in{n}(X: int); event e{n}(X: int); e{n}(X) :- in{n}(X); e{}(X) :- e{n}(X);",
+            n + 1
+        )
+    };
+    let chain: String = (0..30).rev().map(link).collect();
+    let mut n = Host::<Node>::new(&format!(
+        "event ask(X: int); event e30(X: int); table absent(X: int); absent(X) :- ask(X), notin e30(X); {chain}"
+    ));
+    assert_eq!(n.node.operator_statistics().len(), 13);
+    for at in 0..30 {
+        n.run(&[
+            ("ask", row![at]),
+            ("ask", row![-1]),
+            (&format!("in{at}"), row![at]),
+        ]);
+        assert_eq!((n.last.ticks, n.rows("absent").len()), (1, 1));
+    }
 }
 
 #[test]
 fn a_rule_does_not_run_while_one_of_its_tables_is_empty() {
-    let mut n = Host::<Variant<subject::Dataflow>>::new(
+    let mut n = Host::<Node>::with(
         "table t(A: int); event put(A: int); event take(A: int); event ask(A: int); event found(A: int);
         puts: t(A) :- put(A); takes: delete t(A) :- take(A); finds: found(A) :- ask(A), t(A);",
+        |options| options.max_rows = 10,
     );
-    let mut ask_after = |changes: &[(&str, _)]| {
+    // The rule exceeds the limit if it runs.
+    let mut runs_after = |changes: &[(&str, _)]| {
         n.run(changes);
-        n.run(&[("ask", row![1])]);
-        let all = n.node.0.dataflow_statistics();
-        let steps = all
-            .iter()
-            .find(|d| d.name == "finds on ask")
-            .map(|d| d.steps);
-        let found = n
-            .last
-            .observed
-            .iter()
-            .any(|(rel, _)| *rel == n.rel("found"));
-        (steps, found)
+        n.try_run(&Vec::from_iter((0..20).map(|a| ("ask", row![a]))))
+            .is_err()
     };
-    assert_eq!(ask_after(&[]), (None, false));
-    assert_eq!(
-        ask_after(&[("put", row![1]), ("put", row![2])]),
-        (Some(1), true)
-    );
+    assert!(!runs_after(&[]));
+    assert!(runs_after(&[("put", row![1]), ("put", row![2])]));
     // Neither a repeated insertion nor the deletion of a missing row changes the count.
-    assert_eq!(
-        ask_after(&[("put", row![1]), ("take", row![2]), ("take", row![3])]),
-        (Some(2), true)
-    );
-    assert_eq!(ask_after(&[("take", row![1])]), (Some(2), false));
+    assert!(runs_after(&[
+        ("put", row![1]),
+        ("take", row![2]),
+        ("take", row![3])
+    ]));
+    assert!(!runs_after(&[("take", row![1])]));
 }
 
 #[test]
@@ -229,10 +233,10 @@ fn text_and_dot_show_scopes_and_escape_names() {
 }
 
 #[test]
-fn the_row_limit_bounds_the_bindings_between_operators() {
+fn the_row_limit_stops_a_product_of_ranges() {
     let rules = "table size(N: int); size(50000); table seen(I: int, J: int); event go(X: int); event hit(I: int);
         hit(I) :- go(_), size(N), I in range(0, N), J in range(0, N), notin seen(I, J);";
-    let mut n = Host::<Variant<subject::Dataflow>>::with(rules, |options| options.max_rows = 1_000);
+    let mut n = Host::<Node>::with(rules, |options| options.max_rows = 1_000);
     let error = n.try_run(&[("go", row![1])]).unwrap_err();
     assert!(error.to_string().contains("1000 rows in a tick"), "{error}");
 }

@@ -7,7 +7,7 @@ use super::compare::{Seen, Step, agree, steps};
 use super::generator::program;
 use super::harness::check;
 use super::shrink::{Check, shrunk};
-use super::subject::{Dataflow, LowRowLimit, Variant};
+use super::subject::{Interpreted, LowRowLimit, Variant};
 use overlog::ir::{Program, Rule, Term};
 use overlog::{node, oracle};
 use proptest::prelude::*;
@@ -141,7 +141,7 @@ fn replicas_roll_back_the_same_runs() {
                 return Ok(Seen::new());
             }
             let compiled = Arc::new(compiled);
-            agree::<Limited<Dataflow>, Limited<Dataflow>>(&compiled, &compiled, steps)
+            agree::<Limited<Interpreted>, Limited<Interpreted>>(&compiled, &compiled, steps)
         },
     );
 }

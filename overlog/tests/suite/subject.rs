@@ -99,14 +99,14 @@ pub trait Setup {
     fn apply(planned: Planned, options: &mut Options) -> Planned;
 }
 
-/// Event rules run as dataflows.
-pub struct Dataflow;
+/// No generated code is attached.
+pub struct Interpreted;
 
-impl Setup for Dataflow {
-    const NAME: &str = "dataflow";
+impl Setup for Interpreted {
+    const NAME: &str = "interpreted";
 
     fn apply(planned: Planned, _: &mut Options) -> Planned {
-        planned.dataflow()
+        planned
     }
 }
 

@@ -4,7 +4,7 @@ use super::printer::{Format, Printer};
 use super::program::Program;
 use super::resources::Resources;
 use crate::errors::from_analysis;
-use crate::options::{EngineFlag, default_engine};
+use crate::options::EngineFlag;
 use anyhow::ensure;
 use boomfs_namenode::Engine;
 use overlog_analysis::Session;
@@ -31,9 +31,9 @@ pub struct Args {
     #[arg(long, value_name = "RELATION,..", value_delimiter = ',')]
     dump: Vec<String>,
     /// How to evaluate event rules. Compiled code exists only for the built-in NameNode rules, so any other program
-    /// runs as dataflows. Dedalus files have their own evaluator
-    #[arg(long, value_enum, default_value = default_engine())]
-    engine: EngineFlag,
+    /// Has no effect
+    #[arg(long, hide = true)]
+    engine: Option<EngineFlag>,
     /// Print every message between nodes
     #[arg(long)]
     trace: bool,
@@ -50,10 +50,7 @@ pub struct Args {
 /// Fails if the program is invalid or violates an invariant.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut setup = args.program.setup(&args.files)?;
-    setup.engine = Some(match args.engine {
-        EngineFlag::Compiled => |planned| Engine::Compiled.attach(planned),
-        EngineFlag::Dataflow => |planned| Engine::Dataflow.attach(planned),
-    });
+    setup.engine = Some(|planned| Engine::default().attach(planned));
     let (limits, _progress) = args.resources.start();
     setup.limits = Some(limits);
     let format = if args.json { Format::Json } else { args.format };

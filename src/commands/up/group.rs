@@ -7,7 +7,7 @@ use crate::credentials::{self, Issuer};
 use crate::data_dir::{self, DataDir};
 use crate::discovery::ClusterFile;
 use crate::host;
-use crate::options::{EngineMix, QueryFlags, RemotePath};
+use crate::options::{QueryFlags, RemotePath};
 use anyhow::Context;
 use boomfs_client::{Client, NodeId};
 use boomfs_io::Io;
@@ -63,7 +63,6 @@ pub struct Starter<'a> {
     pub namenodes: Option<u32>,
     pub partitions: &'a [RemotePath],
     pub queries: QueryFlags,
-    pub engine: EngineMix,
     pub insecure: bool,
     pub issuer: &'a Issuer,
 }
@@ -85,7 +84,7 @@ impl Starter<'_> {
             );
         }
         let mut io = Io::real();
-        for (number, &engine) in (1..=asked).zip(self.engine.engines().iter().cycle()) {
+        for number in 1..=asked {
             let mut config = Config::new(dir.namenode(number), "");
             let is_new = number == 1 && !store::DataDir::is_made(&io, &config.data).await;
             if is_new {
@@ -115,7 +114,7 @@ impl Starter<'_> {
                     listen,
                     ..config.clone()
                 };
-                Server::start_on(io.clone(), config, self.queries.options(), engine)
+                Server::start_with_options(io.clone(), config, self.queries.options())
             };
             let namenode =
                 data_dir::start_on_previous_or_any(dir.namenode_address(number), start, |why| {

@@ -1,7 +1,6 @@
 //! A testbed of simulated servers. The cluster has no certificates, because TLS would take most of the time.
 
 use super::mount::SimulatedMount;
-use crate::engines;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{BackupStream, Client, Config};
 use boomfs_datanode::DataNode;
@@ -76,7 +75,7 @@ impl Machines {
             checkpoint_slots: 200,
             ..boomfs_namenode::Config::new(data, self.addr(node))
         };
-        engines::start_namenode(&self.world, io, config).await
+        Ok(Server::start_local(io, config).await?)
     }
 }
 
@@ -232,8 +231,7 @@ impl Testbed for Machines {
         Box::pin(async move {
             let io = self.io()?;
             let backup = Backup::open(&io, &Path::new("/").join(name)).await?;
-            let engine = engines::engine(&self.world, &self.addr(node))?;
-            let mut metadata = Metadata::of_backup_on(&io, &backup, engine).await?;
+            let mut metadata = Metadata::of_backup(&io, &backup).await?;
             metadata.addr = self.addr(node);
             Ok(metadata.write(&self.host(node), Path::new(DATA), 0).await?)
         })

@@ -1,7 +1,6 @@
 //! Mutation tests: the mix must notice when a protection of replicas is removed from the rules.
 
 use super::simulate;
-use crate::engines::on_compiled;
 use crate::seeds::first;
 use anyhow::{Context, Result, ensure};
 use boomfs_drill::everything::{Length, Settings};
@@ -28,7 +27,7 @@ impl Mutant {
         settings.faults = vec![self.fault.to_owned()];
         (settings.namenodes, settings.replication) = (1, self.replication);
         activate(Some(mutant::Mutant::Rules(self.edits)));
-        let (_, outcome) = on_compiled(|| simulate(&settings));
+        let (_, outcome) = simulate(&settings);
         activate(None);
         let why = format!("{:#}", outcome.err()?);
         why.contains(self.symptom).then_some((seed, why))

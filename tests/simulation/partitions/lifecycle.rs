@@ -39,7 +39,7 @@ impl Setup {
             (_, false) => drop(partition::bootstrap(&io, data, &root).await?),
         }
         let config = boomfs_namenode::Config::new(DATA, addr(host));
-        let server = crate::engines::start_namenode(&self.world, io, config).await?;
+        let server = Server::start_local(io, config).await?;
         self.namenodes.insert(host, server);
         Ok(())
     }
@@ -123,8 +123,7 @@ impl Setup {
         self.world.crash_and_lose_disk(lost);
         self.namenodes.remove(lost);
         self.io.sleep(SECOND).await;
-        let engine = crate::engines::engine(&self.world, &addr(host))?;
-        let mut metadata = Metadata::of_backup_on(&self.io, backup, engine).await?;
+        let mut metadata = Metadata::of_backup(&self.io, backup).await?;
         metadata.addr = addr(host);
         let io = self.world.node(host);
         metadata.write(&io, Path::new(DATA), 0).await?;

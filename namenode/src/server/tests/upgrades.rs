@@ -216,11 +216,7 @@ fn a_namenode_stops_at_a_level_that_it_lacks() {
         }
         let (program, _) =
             compile("namenode.olg", &sources, &[], CompileOptions::default()).unwrap();
-        let engine = crate::Engine::default();
-        for rules in [
-            RuleSet::new(program, "", engine).unwrap(),
-            RuleSet::own(engine).unwrap(),
-        ] {
+        for rules in [RuleSet::new(program, "").unwrap(), RuleSet::own().unwrap()] {
             let started = Server::start_local_with(io.clone(), config.clone(), rules).await;
             let refusal = started.err().unwrap().to_string();
             assert!(

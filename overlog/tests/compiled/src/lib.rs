@@ -1,4 +1,4 @@
-//! Random programs whose event rules were compiled: they do what their dataflows do, and what the oracle does.
+//! Random programs whose event rules were compiled: they do what the interpreter does, and what the oracle does.
 #![cfg(test)]
 #![allow(
     dead_code,
@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use suite::compare::{Seen, Step, Stored, agree, steps};
 use suite::harness::check;
-use suite::subject::{LowRowLimit, Setup, Variant};
+use suite::subject::{Interpreted, LowRowLimit, Setup, Variant};
 
 /// Attaches the program's compiled rules.
 struct CompiledRules;
@@ -51,17 +51,6 @@ impl Setup for CompiledRules {
             Some(planned.clone().compiled(*rules)).filter(Planned::is_compiled)
         })
         .expect("a program that was compiled")
-    }
-}
-
-/// The dataflow engine as a NameNode uses it.
-struct DataflowWithCompiledRules;
-
-impl Setup for DataflowWithCompiledRules {
-    const NAME: &str = "dataflow";
-
-    fn apply(planned: Planned, options: &mut Options) -> Planned {
-        CompiledRules::apply(planned, options).dataflow()
     }
 }
 
@@ -80,8 +69,8 @@ fn for_all(test: impl Fn(&Arc<Program>, u64) -> Result<Seen, String>) -> Seen {
         .ok()
         .and_then(|n| n.parse().ok());
     let mut all = Seen::new();
-    // The last one has relations of its own.
-    let random = programs::PROGRAMS.split_last().unwrap().1;
+    // The last two have relations of their own.
+    let random = programs::PROGRAMS.split_last_chunk::<2>().unwrap().0;
     for (text, _) in random {
         let program = Arc::new(check(text).unwrap());
         for seed in 0..cases.unwrap_or(20) {
@@ -124,7 +113,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
         agree::<overlog::oracle::Node, Compiled>(&program, &program, &steps)
             .unwrap_or_else(|why| panic!("inputs {seed}\n{why}"));
     }
-    // And no tick fell back to dataflows.
+    // And no rule was interpreted.
     let planned = Planned::new(program.clone()).unwrap().compiled(*rules);
     let mut node = Node::of(&planned, Options::new(Value::addr("n"))).unwrap();
     let time = Time {
@@ -147,7 +136,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
 }
 
 #[test]
-fn compiled_rules_match_their_dataflows() {
+fn compiled_rules_match_the_interpreter() {
     let seen = for_all(|program, seed| {
         agree::<Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
@@ -173,22 +162,19 @@ fn compiled_rules_match_the_oracle() {
 }
 
 #[test]
-fn both_engines_roll_back_the_same_runs() {
+fn replicas_agree_on_log_entries_under_a_low_row_limit_however_they_evaluate_rules() {
     type Limited<S> = Variant<LowRowLimit<S>>;
-    let seen = for_all(|program, seed| {
-        if !overlog::plan::graph::has_only_linear_event_recursion(program) {
-            return Ok(Seen::new());
-        }
-        let steps = steps(program, &inputs(seed));
-        agree::<Limited<CompiledRules>, Limited<DataflowWithCompiledRules>>(
-            program, program, &steps,
-        )
-    });
+    let text = include_str!("../log.olg");
+    let program = Arc::new(check(text).unwrap());
+    let entry = |slot: i64| Step::Run(vec![("log".to_owned(), vec![slot.to_string()])]);
+    let steps = Vec::from_iter((0..80).map(entry));
+    let seen =
+        agree::<Limited<Interpreted>, Limited<CompiledRules>>(&program, &program, &steps).unwrap();
     assert!(seen["runs over a limit"] > 0 && seen["changes"] > 0);
 }
 
 #[test]
-fn compiled_rules_count_the_same_firings_as_their_dataflows() {
+fn compiled_rules_count_the_same_firings_as_the_interpreter() {
     let seen = for_all(|program, seed| {
         let mut plain = Stored::<Node>::new(program);
         let mut compiled = Stored::<Compiled>::new(program);
@@ -199,7 +185,6 @@ fn compiled_rules_count_the_same_firings_as_their_dataflows() {
             compiled.node.0.trace(program.clone()).unwrap();
             assert_eq!(plain.step(step).is_ok(), compiled.step(step).is_ok());
             let [expected, found] = [&mut plain.node, &mut compiled.node.0].map(|node| {
-                // Compiled code lists a recursive rule once per iteration, and its dataflow once per tick.
                 let mut rows = BTreeMap::<_, u64>::new();
                 for (at, tick) in node.take_trace().into_iter().enumerate() {
                     for (rule, count) in tick.firings {
@@ -209,7 +194,7 @@ fn compiled_rules_count_the_same_firings_as_their_dataflows() {
                 rows
             });
             if expected != found {
-                return Err(format!("dataflows: {expected:?}\ncompiled: {found:?}"));
+                return Err(format!("interpreted: {expected:?}\ncompiled: {found:?}"));
             }
             total += found.len();
         }

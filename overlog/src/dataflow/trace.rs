@@ -38,7 +38,7 @@ pub struct TracedTick {
     number: u64,
 }
 
-pub(super) struct Tracer {
+pub(crate) struct Tracer {
     program: Arc<Program>,
     probes: Vec<EventRule>,
     /// For each of the node's events that a probe reads, its id in the probe program.
@@ -48,11 +48,11 @@ pub(super) struct Tracer {
     names: Vec<Row>,
     events: BTreeMap<RelId, RefCell<EventRows>>,
     machine: Machine,
-    pub(super) ticks: Vec<TracedTick>,
+    pub(crate) ticks: Vec<TracedTick>,
 }
 
 impl Tracer {
-    pub(super) fn new(
+    pub(crate) fn new(
         traced: &Program,
         indexes: &Indexes,
         program: Arc<Program>,
@@ -106,18 +106,18 @@ impl Tracer {
     }
 
     /// The node's events that probes read.
-    pub(super) fn events(&self) -> impl Iterator<Item = RelId> {
+    pub(crate) fn events(&self) -> impl Iterator<Item = RelId> {
         self.inputs.keys().copied()
     }
 
     /// A failed run gives its tick numbers back, which identifies its records.
-    pub(super) fn discard_from(&mut self, number: u64) {
+    pub(crate) fn discard_from(&mut self, number: u64) {
         let valid = self.ticks.partition_point(|tick| tick.number < number);
         self.ticks.truncate(valid);
     }
 
     /// Records a tick whose event rules have finished and whose changes are not yet applied.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         state: &State,
         number: u64,

@@ -1,0 +1,134 @@
+//! The batches that operators exchange, and the ends of their channels.
+//!
+//! Every operator keeps its initial capability, which allows all ticks. That makes timely's handles unnecessary.
+
+use crate::engine::changes::Writes;
+use crate::engine::spine::Tick;
+use crate::ir::{Action, RelId};
+use crate::packed::Row;
+use crate::plan::regions::RegionSet;
+use timely::communication::Pull;
+use timely::dataflow::Stream;
+use timely::dataflow::channels::Message;
+use timely::dataflow::channels::pact::{ParallelizationContract, Pipeline};
+use timely::dataflow::channels::pushers::Tee;
+use timely::dataflow::operators::generic::builder_raw::OperatorBuilder;
+use timely::progress::Stamp;
+use timely::progress::operate::{FrontierInterest, SharedProgress};
+use timely::{Accountable, Container};
+
+/// Rows of events, possibly with duplicates.
+pub(super) type Events = Vec<(RelId, Row)>;
+
+/// What a region's rules do beyond their tick.
+#[derive(Default)]
+pub(super) struct EffectBatch {
+    pub writes: Writes,
+    /// Messages, `next` events and, as `Emit`, the rows of observed events.
+    pub rows: Vec<(RelId, Action, Row)>,
+}
+
+impl Accountable for EffectBatch {
+    fn record_count(&self) -> i64 {
+        (self.writes.len() + self.rows.len()) as i64
+    }
+}
+
+/// What an operator has received and sent in one step.
+pub(super) struct Progress<'a> {
+    pub shared: &'a mut SharedProgress<Tick>,
+    pub rows_in: u64,
+    pub rows_out: u64,
+}
+
+/// All inputs of an operator.
+pub(super) struct InputPorts<C: Container> {
+    channels: Vec<<Pipeline as ParallelizationContract<Tick, C>>::Puller>,
+    pub batches: Vec<C>,
+}
+
+impl<C: Container> InputPorts<C> {
+    pub fn new<'scope>(
+        operator: &mut OperatorBuilder<'scope, Tick>,
+        streams: Vec<Stream<'scope, Tick, C>>,
+    ) -> Self {
+        let (mut channels, batches) = (Vec::new(), Vec::new());
+        for stream in streams {
+            channels.push(operator.new_input(stream, Pipeline));
+            operator.set_notify_for(channels.len() - 1, FrontierInterest::Never);
+        }
+        InputPorts { channels, batches }
+    }
+
+    /// Collects the batches of a tick, and returns that tick if there are any. A channel carries at most one.
+    pub fn receive(&mut self, progress: &mut Progress<'_>) -> Option<Tick> {
+        let mut tick = None;
+        for (channel, consumed) in self.channels.iter_mut().zip(&mut progress.shared.consumeds) {
+            if let Some(Message { stamp, data, .. }) = channel.pull().take() {
+                tick = stamp.iter().next().copied();
+                consumed.update(tick?, data.record_count());
+                progress.rows_in += data.record_count().cast_unsigned();
+                self.batches.push(data);
+            }
+        }
+        tick
+    }
+}
+
+pub(super) struct OutputPort<C: Container>(usize, Tee<Tick, C>);
+
+impl<C: Container> OutputPort<C> {
+    pub fn new<'scope>(
+        operator: &mut OperatorBuilder<'scope, Tick>,
+    ) -> (Self, Stream<'scope, Tick, C>) {
+        let (index, (channel, stream)) = (operator.shape().outputs(), operator.new_output());
+        (OutputPort(index, channel), stream)
+    }
+
+    /// Sends the contents of a batch, if it has any.
+    #[inline]
+    pub fn send(&mut self, tick: Tick, batch: &mut C, progress: &mut Progress<'_>) {
+        if !batch.is_empty()
+            && let Some(produced) = progress.shared.produceds.get_mut(self.0)
+        {
+            produced.update(tick, batch.record_count());
+            progress.rows_out += batch.record_count().cast_unsigned();
+            Message::push_at(batch, Stamp::from_elem(tick), &mut self.1);
+        }
+    }
+}
+
+/// The outputs of Input or of a region, with the batches that are being filled.
+pub(super) struct Outbox {
+    regions: Vec<Option<(OutputPort<Events>, Events)>>,
+    to_effects: OutputPort<EffectBatch>,
+    pub effects: EffectBatch,
+}
+
+impl Outbox {
+    pub fn new(
+        regions: Vec<Option<(OutputPort<Events>, Events)>>,
+        to_effects: OutputPort<EffectBatch>,
+    ) -> Outbox {
+        Outbox {
+            regions,
+            to_effects,
+            effects: EffectBatch::default(),
+        }
+    }
+
+    pub fn route(&mut self, rel: RelId, row: Row, regions: RegionSet) {
+        for (region, row) in regions.zip(std::iter::repeat_n(row, regions.count())) {
+            if let Some(Some((_, batch))) = self.regions.get_mut(region) {
+                batch.push((rel, row));
+            }
+        }
+    }
+
+    pub fn flush(&mut self, tick: Tick, progress: &mut Progress<'_>) {
+        for (port, batch) in self.regions.iter_mut().flatten() {
+            port.send(tick, batch, progress);
+        }
+        self.to_effects.send(tick, &mut self.effects, progress);
+    }
+}
