@@ -1,6 +1,7 @@
 // Sign-in, the page frame, and routing by URL fragment.
 
 import { Feed, isSignedIn, scope, signIn, signOut } from "./api.js";
+import { dataflowPage } from "./dataflow.js";
 import { datanodePage } from "./datanode.js";
 import { badge, button, h, href, update } from "./dom.js";
 import { filesPage } from "./files.js";
@@ -23,6 +24,7 @@ const PAGES = [
   { path: "#/", title: "Cluster", render: overviewPage },
   { path: "#/files", title: "Files", render: filesPage },
   { path: "#/snapshots", title: "Snapshots", render: snapshotsPage },
+  { path: "#/dataflow", title: "Dataflow", render: dataflowPage },
   { path: "#/query", title: "Query", render: queryPage },
   { path: "#/datanode", title: "DataNode", render: datanodePage, isUnlisted: true },
 ];

@@ -115,6 +115,18 @@ class BrowserTest(unittest.TestCase):
         view.get_by_role("link").click()
         expect(self.panel("Results")).to_contain_text("293.0 KiB")
 
+    def test_the_dataflow_shows_the_load_of_its_operators(self) -> None:
+        self.follow("Dataflow")
+        rules = self.panel("Event rules")
+        expect(rules.get_by_label("Channels").locator("circle")).to_have_count(13)
+        ticks = rules.get_by_role("row", name="decided").get_by_role("cell").nth(1)
+        expect(ticks).to_have_text("0")
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        while ticks.inner_text() == "0":
+            self.assertLess(time.monotonic(), deadline)
+            self.cluster.root.chmod(0o755)
+        expect(self.panel("Kept views").get_by_role("row")).to_have_count(11)
+
     def test_snapshots_are_listed_and_compared(self) -> None:
         root, find = self.cluster.root, self.cluster.find
         (root / "<b>old").write_text("12345")
