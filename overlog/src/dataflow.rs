@@ -158,7 +158,7 @@ impl<'scope> Builder<'_, 'scope> {
         self.build(operator, move |plan, context, progress| {
             progress.rows_in += context.pending.len() as u64;
             for (rel, row) in context.pending.drain(..) {
-                if plan.is_observed(rel) || context.captured.contains(&rel) {
+                if plan.observed.contains(&rel) || context.captured.contains(&rel) {
                     outbox.effects.rows.push((rel, Action::Emit, row.clone()));
                 }
                 outbox.route(rel, row, plan.regions.readers(rel));

@@ -14,6 +14,7 @@ pub mod lazy;
 pub(crate) mod listeners;
 pub mod load;
 mod offsets;
+pub(crate) mod relation_set;
 pub(crate) mod row_log;
 mod search;
 pub mod slots;

@@ -6,7 +6,7 @@ use crate::api::{Options, RunError};
 use crate::compiled::Rules;
 use crate::dataflow::tick::{Context, Plan};
 use crate::dataflow::{self, Dataflow};
-use crate::engine::dataflows::{describe_views, ids};
+use crate::engine::dataflows::describe_views;
 use crate::engine::interpreter::World;
 use crate::engine::load::Loader;
 use crate::engine::state::{Delta, State};
@@ -179,14 +179,14 @@ impl Node {
             &options,
         )?;
         let state = Rc::new(state);
-        let observed = ids(&planned.program).map(|rel| options.observe.contains(&rel));
         Ok(Node {
             dataflow: Dataflow::new(Plan {
                 state: Rc::clone(&state),
+                with_edges: schedule.edges.keys().copied().collect(),
                 schedule,
                 regions: Arc::clone(&planned.regions),
                 generated: planned.rules,
-                observed: observed.collect(),
+                observed: options.observe.iter().copied().collect(),
                 options,
             }),
             program: Arc::clone(&planned.program),

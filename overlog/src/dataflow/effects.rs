@@ -35,7 +35,7 @@ impl Context {
                 tracer.tick(&plan.state, self.tick, &events, self.firings.clone());
             }
             self.feeds.tick(&plan.state, &events, self.output.run);
-            events.retain(|(rel, _)| plan.is_observed(*rel));
+            events.retain(|(rel, _)| plan.observed.contains(rel));
         }
         append(&mut self.output.observed, events);
         append(&mut self.output.messages, messages);

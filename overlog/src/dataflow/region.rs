@@ -319,7 +319,7 @@ impl<'t> Step<'_, 't> {
         for &(event, received) in &filled {
             let rel = self.relation(event);
             let readers = self.plan.regions.readers(rel).after(self.operator.number);
-            let is_observed = self.plan.is_observed(rel) || captured.contains(&rel);
+            let is_observed = self.plan.observed.contains(&rel) || captured.contains(&rel);
             if is_observed || !readers.is_empty() {
                 for row in (received..self.len(event)).map(|at| self.row(event, at)) {
                     outbox

@@ -18,6 +18,7 @@ impl Context {
         {
             let edges = changes
                 .first()
+                .filter(|(rel, ..)| plan.with_edges.contains(rel))
                 .and_then(|(rel, ..)| plan.schedule.edges.get(rel));
             for (edge, insert) in edges.into_iter().flatten() {
                 if self.has_reader(plan, *edge) {

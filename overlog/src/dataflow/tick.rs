@@ -5,6 +5,7 @@ use crate::api::{Options, Output, RunError, Time};
 use crate::compiled::{ReadBuffers, Rules};
 use crate::engine::index::Snapshot;
 use crate::engine::interpreter::{Stop, World};
+use crate::engine::relation_set::RelationSet;
 use crate::engine::spine::Tick;
 use crate::engine::state::{Delta, State};
 use crate::engine::statistics::Clock;
@@ -27,15 +28,9 @@ pub(crate) struct Plan {
     pub regions: Arc<Regions>,
     pub generated: Option<&'static dyn Rules>,
     pub options: Options,
-    /// For each relation, whether the host observes it.
-    pub observed: Vec<bool>,
-}
-
-impl Plan {
-    #[inline]
-    pub(super) fn is_observed(&self, rel: RelId) -> bool {
-        self.observed.get(rel.0 as usize) == Some(&true)
-    }
+    /// The events that the host observes, and the relations whose change events are read.
+    pub observed: RelationSet,
+    pub with_edges: RelationSet,
 }
 
 /// Which rules a tick runs, and under which row limit. `node/run.rs` chooses it.

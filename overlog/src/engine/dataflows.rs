@@ -7,6 +7,7 @@ use crate::engine::graph::{Dataflow, Recorder};
 use crate::engine::index::{self, Batches, Scan, Snapshot};
 use crate::engine::listeners::{Listener, Listeners};
 use crate::engine::load::Loader;
+use crate::engine::relation_set::RelationSet;
 use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::statistics::{Clock, DataflowStatistics};
 use crate::engine::tables::{TableWriter, permute, restore_order};
@@ -37,37 +38,64 @@ const MANY: usize = 16_384;
 /// The kind of these dataflows in graphs and statistics.
 const KIND: &str = "view";
 
-/// For each table: the tables that must advance with it, and the views that must follow.
-type Downstream = BTreeMap<RelId, (BTreeSet<RelId>, BTreeSet<usize>)>;
+/// Tables that must advance together, and the views that must follow. Both are sorted.
+#[derive(Clone, Default)]
+struct Downstream {
+    tables: Vec<RelId>,
+    views: Vec<usize>,
+}
+
+/// Adds to a union, which is a copy only if it has several parts.
+fn unite(all: &mut Option<Rc<Downstream>>, more: &Rc<Downstream>) {
+    let all = all.get_or_insert_with(|| Rc::clone(more));
+    // Two parts are equal or disjoint.
+    if more
+        .tables
+        .first()
+        .is_some_and(|rel| !all.tables.contains(rel))
+    {
+        let Downstream { tables, views } = Rc::make_mut(all);
+        tables.extend(&more.tables);
+        tables.sort_unstable();
+        views.extend(&more.views);
+        views.sort_unstable();
+    }
+}
+
+/// All that a change of a table needs, in one place in memory.
+struct Table {
+    writer: TableWriter,
+    rows: usize,
+    /// Its seed in the digest, if it is replicated.
+    seed: Option<u32>,
+    feeds_views: bool,
+    downstream: Rc<Downstream>,
+    /// The same without the views that may lag, if any is left.
+    at_once: Option<Rc<Downstream>>,
+}
 
 pub struct Flows {
     program: Arc<Program>,
     indexes: Arc<Indexes>,
     worker: Worker,
-    tables: BTreeMap<RelId, TableWriter>,
-    /// For each relation that is a table, its number of rows.
-    sizes: Vec<usize>,
-    /// A bit for each relation whose size is zero.
-    empty: Vec<u64>,
+    /// By relation.
+    tables: Vec<Option<Table>>,
+    /// The tables that have rows.
+    filled: RelationSet,
     /// For each arrangement of a table, that table.
     owners: Vec<Option<RelId>>,
     /// The digest of all replicated tables.
     digest: Digest,
-    /// The hash seed of each replicated table.
-    seeds: BTreeMap<RelId, u32>,
     views: Vec<ViewFlow>,
     /// The name and the number of operators of each of `views`, once statistics have been read.
     descriptions: OnceCell<Vec<(String, usize)>>,
     backlog: ViewBacklog,
-    downstream: Downstream,
-    /// Like `downstream`, without the views that may lag.
-    at_once: Downstream,
     /// Kept views that may lag behind their tables until they are read.
-    lagging: BTreeSet<RelId>,
+    lagging: RelationSet,
     /// The lagging views that have not been evaluated completely, each with its base tables.
     backfills: Vec<(Rc<Backfill>, Vec<RelId>)>,
     /// Tables with changes that some view does not reflect yet.
-    behind: BTreeSet<RelId>,
+    behind: RelationSet,
     traces: BTreeMap<IndexId, RowTrace<Tick>>,
     /// For each arrangement, a cache of its trace's batches. `recent` has the changes not yet in the trace.
     batches: Vec<Option<Batches>>,
@@ -82,7 +110,7 @@ pub struct Flows {
     off: BTreeMap<RelId, String>,
     /// The withheld changes of unavailable views.
     held: BTreeMap<(RelId, Row), isize>,
-    touched: BTreeSet<RelId>,
+    touched: RelationSet,
     pub(crate) listeners: Listeners<dyn Listener>,
 }
 
@@ -114,10 +142,25 @@ impl Flows {
             (&sink, options.max_rounds),
         )?;
         let lagging = plan::lag::may_lag(&program, &plan::graph::view_strata(&program));
-        let ids_of = || tables.keys().copied();
-        let at_once = downstream(&program, &views, |v| !lags(v, &lagging), ids_of());
-        let downstream = downstream(&program, &views, |_| true, ids_of());
-        let owner = |id| Some(indexes.get(IndexId(id)).rel).filter(|rel| tables.contains_key(rel));
+        let lagging = RelationSet::from_iter(lagging);
+        let prompt = base_tables(&program, &views, |v| !lags(v, &lagging));
+        let all = base_tables(&program, &views, |_| true);
+        let table = |rel| {
+            let is_replicated = matches!(
+                program.relation(rel).kind,
+                RelKind::Table(TableClass::Replicated { .. })
+            );
+            Some(Table {
+                writer: tables.remove(&rel)?,
+                rows: 0,
+                seed: is_replicated.then(|| digest::seed(program.stored_name(rel))),
+                feeds_views: all.iter().any(|tables| tables.contains(&rel)),
+                downstream: downstream(&all, rel),
+                at_once: Some(downstream(&prompt, rel)).filter(|found| !found.views.is_empty()),
+            })
+        };
+        let owner =
+            |id| Some(indexes.get(IndexId(id)).rel).filter(|rel| program.relation(*rel).is_table());
         let mut flows = Flows {
             backfills: backfills(&program, &views, &lagging),
             owners: (0..indexes.len()).map(owner).collect(),
@@ -125,18 +168,14 @@ impl Flows {
             recent: (0..indexes.len()).map(|_| Rc::default()).collect(),
             indexes,
             worker,
-            tables,
-            sizes: vec![0; program.relations.len()],
-            empty: vec![u64::MAX; program.relations.len().div_ceil(64)],
+            tables: ids(&program).map(table).collect(),
+            filled: RelationSet::default(),
             digest: Digest::default(),
-            seeds: seeds(&program),
             views,
             descriptions: OnceCell::new(),
             backlog,
-            downstream,
-            at_once,
             lagging,
-            behind: BTreeSet::new(),
+            behind: RelationSet::default(),
             traces,
             recent_rows: options.recent_rows,
             sink,
@@ -157,77 +196,75 @@ impl Flows {
     }
 
     fn advance_all(&mut self) {
-        let all: BTreeSet<RelId> = self.tables.keys().copied().collect();
+        let tables = ids(&self.program)
+            .filter(|rel| self.table(*rel).is_some())
+            .collect();
         let views = (0..self.views.len()).collect();
-        self.step(&all, &views);
+        self.step(&Downstream { tables, views });
+    }
+
+    fn table(&self, rel: RelId) -> Option<&Table> {
+        self.tables.get(rel.0 as usize)?.as_ref()
     }
 
     /// Changes tables and updates the views that cannot lag.
     pub fn change(&mut self, deltas: &[Delta]) {
-        let mut tables = BTreeSet::new();
-        let mut views = BTreeSet::new();
-        let mut many = Vec::new();
+        let (mut at_once, mut many) = (None, Vec::new());
         for changes in deltas.chunk_by(|a, b| a.0 == b.0) {
-            let Some((rel, _, _)) = changes.first() else {
+            let Some(&(rel, ..)) = changes.first() else {
                 continue;
             };
-            self.touched.insert(*rel);
-            self.behind.insert(*rel);
+            let Some(Some(table)) = self.tables.get_mut(rel.0 as usize) else {
+                continue;
+            };
             let signed = changes
                 .iter()
                 .map(|(_, row, inserted)| (row, if *inserted { 1 } else { -1 }));
-            self.resize(*rel, signed.clone().map(|(_, diff)| diff as isize).sum());
-            self.listeners.changed(*rel, signed);
-            if self.feeds_views(*rel) {
+            table.rows = table
+                .rows
+                .saturating_add_signed(signed.clone().map(|(_, diff)| diff as isize).sum());
+            self.filled.set(rel, table.rows > 0);
+            self.touched.set(rel, true);
+            self.behind.set(rel, true);
+            self.listeners.changed(rel, signed);
+            if table.feeds_views {
                 self.backlog.changes += changes.len();
             }
-            if let Some(seed) = self.seeds.get(rel) {
+            if let Some(seed) = table.seed {
                 for (_, row, inserted) in changes {
                     match inserted {
-                        true => self.digest.add(*seed, row.as_bytes()),
-                        false => self.digest.remove(*seed, row.as_bytes()),
+                        true => self.digest.add(seed, row.as_bytes()),
+                        false => self.digest.remove(seed, row.as_bytes()),
                     }
                 }
             }
-            if let Some(table) = self.tables.get(rel) {
-                let rows = table.keep(changes, &mut self.recent);
-                let enough = self.recent_rows.max(FEW_TICKS * changes.len());
-                if rows >= enough.min(MANY) {
-                    many.push(*rel);
-                }
+            let enough = self.recent_rows.max(FEW_TICKS * changes.len());
+            if table.writer.keep(changes, &mut self.recent) >= enough.min(MANY) {
+                many.push(rel);
             }
-            if let Some((with, follow)) = self.at_once.get(rel)
-                && !follow.is_empty()
-            {
-                tables.extend(with);
-                views.extend(follow);
+            if let Some(more) = &table.at_once {
+                unite(&mut at_once, more);
             }
         }
-        if !views.is_empty() {
-            self.step(&tables, &views);
+        if let Some(at_once) = at_once {
+            self.step(&at_once);
         }
-        self.flush(&many);
-    }
-
-    fn resize(&mut self, table: RelId, rows: isize) {
-        let (at, bit) = (table.0 as usize, table.0 % 64);
-        if let Some((size, word)) = self.sizes.get_mut(at).zip(self.empty.get_mut(at / 64)) {
-            *size = size.saturating_add_signed(rows);
-            *word = *word & !(1 << bit) | u64::from(*size == 0) << bit;
+        if !many.is_empty() {
+            self.flush(&many);
         }
     }
 
     /// For the 64 relations from `64 * word` on, a bit each, which is set for a table without rows.
     #[inline]
     pub(crate) fn empty_tables(&self, word: usize) -> u64 {
-        self.empty.get(word).copied().unwrap_or_default()
+        !self.filled.word(word)
     }
 
     /// Whether one of these tables has no rows.
     #[inline]
     pub(crate) fn any_is_empty<'t>(&self, tables: impl IntoIterator<Item = &'t RelId>) -> bool {
         let mut tables = tables.into_iter();
-        tables.any(|rel| self.empty_tables(rel.0 as usize / 64) >> (rel.0 % 64) & 1 == 1)
+        tables.any(|rel| !self.filled.contains(rel))
     }
 
     /// Whether an arrangement belongs to a table without rows.
@@ -236,15 +273,11 @@ impl Flows {
         self.any_is_empty(self.owners.get(id.0).into_iter().flatten())
     }
 
-    fn feeds_views(&self, rel: RelId) -> bool {
-        let downstream = self.downstream.get(&rel);
-        downstream.is_some_and(|(_, views)| !views.is_empty())
-    }
-
     pub(crate) fn loader(&self, rel: RelId) -> Loader {
         // A rollup stores nothing per row, and loading in parts would add merges.
         let sums_it = |flow: &ViewFlow| flow.deferral.is_some() && flow.reads.contains(&rel);
-        let in_parts = self.feeds_views(rel) && !self.views.iter().any(sums_it);
+        let in_parts = self.table(rel).is_some_and(|table| table.feeds_views)
+            && !self.views.iter().any(sums_it);
         Loader::new(Arc::clone(&self.program), rel, in_parts)
     }
 
@@ -252,23 +285,23 @@ impl Flows {
     pub(crate) fn load(&mut self, loader: Loader) {
         let rel = loader.rel;
         self.flush(&[rel]);
-        if let Some(seed) = self.seeds.get(&rel) {
+        if let Some(seed) = self.table(rel).and_then(|table| table.seed) {
             loader
                 .rows
                 .iter()
-                .for_each(|row| self.digest.add(*seed, row));
+                .for_each(|row| self.digest.add(seed, row));
         }
         if self.listeners.active().next().is_some() {
             let rows = loader.rows.iter().map(|row| Row::from_bytes(row.to_vec()));
             let rows: Vec<Row> = rows.collect();
             self.listeners.changed(rel, rows.iter().map(|row| (row, 1)));
         }
-        if let Some(table) = self.tables.get_mut(&rel) {
-            table.load(&loader, self.now + 1);
+        if let Some(Some(table)) = self.tables.get_mut(rel.0 as usize) {
+            table.writer.load(&loader, self.now + 1);
+            table.rows += loader.rows.len();
+            self.filled.set(rel, table.rows > 0);
         }
-        let rows = loader.rows.iter().count();
-        self.backlog.changes += rows;
-        self.resize(rel, rows.cast_signed());
+        self.backlog.changes += loader.rows.len();
         drop(loader);
         for id in self.indexes.of(rel) {
             if let Some(recent) = self.recent.get_mut(id.0) {
@@ -276,20 +309,27 @@ impl Flows {
                 *recent = Rc::default();
             }
         }
-        self.touched.insert(rel);
-        self.behind.insert(rel);
+        self.touched.set(rel, true);
+        self.behind.set(rel, true);
         self.flush(&[rel]);
     }
 
     /// Flushes a large write buffer or does one step of merging. Returns false if neither was needed.
     pub(crate) fn compact_step(&mut self) -> bool {
         let is_large = |id: &IndexId| self.recent.get(id.0).is_some_and(|r| r.rows() >= FEW_ROWS);
-        let mut behind = self.behind.iter().copied();
-        if let Some(rel) = behind.find(|rel| self.indexes.of(*rel).iter().any(is_large)) {
+        let large = self
+            .behind
+            .iter()
+            .find(|rel| self.indexes.of(*rel).iter().any(is_large));
+        if let Some(rel) = large {
             self.flush(&[rel]);
             return true;
         }
-        let merged = self.tables.values_mut().find_map(TableWriter::merge_step);
+        let merged = self
+            .tables
+            .iter_mut()
+            .flatten()
+            .find_map(|table| table.writer.merge_step());
         if let Some(cached) = merged.and_then(|id| self.batches.get_mut(id.0)) {
             *cached = None;
         }
@@ -360,7 +400,7 @@ impl Flows {
     }
 
     fn flush_all(&mut self) {
-        let all: Vec<RelId> = self.behind.iter().copied().collect();
+        let all: Vec<RelId> = self.behind.iter().collect();
         self.flush_for_readers(&all, |_| true);
     }
 
@@ -381,7 +421,7 @@ impl Flows {
             }
         }
         if !due.is_empty() {
-            self.behind.extend(&due);
+            self.behind.extend(due.iter().copied());
             self.flush(&due);
             self.backfills.retain(|(view, _)| !view.is_done.get());
         }
@@ -395,27 +435,25 @@ impl Flows {
 
     /// Like [`Flows::flush`]. A lagging rollup may defer its changes unless its table of parents `is_read`.
     fn flush_for_readers(&mut self, tables: &[RelId], is_read: impl Fn(RelId) -> bool) {
-        let mut with = BTreeSet::new();
-        let mut follow = BTreeSet::new();
-        for rel in tables {
-            if self.behind.contains(rel)
-                && let Some((tables, views)) = self.downstream.get(rel)
-            {
-                with.extend(tables);
-                follow.extend(views);
-            }
+        let mut all = None;
+        for table in tables
+            .iter()
+            .filter(|rel| self.behind.contains(rel))
+            .filter_map(|rel| self.table(*rel))
+        {
+            unite(&mut all, &table.downstream);
         }
-        if with.is_empty() {
-            return;
-        }
-        self.behind.retain(|rel| !with.contains(rel));
-        let flows = follow.iter().filter_map(|at| self.views.get(*at));
+        let Some(all) = all else { return };
+        all.tables
+            .iter()
+            .for_each(|rel| self.behind.set(*rel, false));
+        let flows = all.views.iter().filter_map(|at| self.views.get(*at));
         let lagging = flows.filter(|flow| lags(flow, &self.lagging));
         let deferrals = Vec::from_iter(lagging.filter_map(|flow| flow.deferral.clone()));
         for deferral in &deferrals {
             deferral.is_allowed.set(!is_read(deferral.table));
         }
-        self.step(&with, &follow);
+        self.step(&all);
         for deferral in deferrals {
             deferral.is_allowed.set(false);
             self.behind
@@ -428,12 +466,12 @@ impl Flows {
     }
 
     /// Advances these tables and views past the current time.
-    fn step(&mut self, tables: &BTreeSet<RelId>, views: &BTreeSet<usize>) {
+    fn step(&mut self, Downstream { tables, views }: &Downstream) {
         self.now += 1;
         let now = self.now;
         for rel in tables {
-            if let Some(table) = self.tables.get_mut(rel) {
-                table.advance(now, &mut self.recent);
+            if let Some(Some(table)) = self.tables.get_mut(rel.0 as usize) {
+                table.writer.advance(now, &mut self.recent);
             }
         }
         let reported = self.sink.changes.borrow().len();
@@ -523,7 +561,7 @@ impl Flows {
         }
     }
 
-    fn compact(&mut self, tables: &BTreeSet<RelId>, views: &BTreeSet<usize>, now: Tick) {
+    fn compact(&mut self, tables: &[RelId], views: &[usize], now: Tick) {
         let members = views
             .iter()
             .filter_map(|v| self.views.get(*v))
@@ -543,13 +581,13 @@ impl Flows {
 
     /// The net changes and errors of kept views since the last call. Changes of unavailable views are withheld.
     pub fn take_view_changes(&mut self) -> (Vec<Delta>, Vec<(String, String)>) {
-        let changes = std::mem::take(&mut *self.sink.changes.borrow_mut());
         let errors = std::mem::take(&mut *self.sink.errors.borrow_mut());
-        if changes.is_empty() && self.held.is_empty() {
+        self.sink.changes.borrow_mut().shrink_to(FEW_ROWS);
+        if self.sink.changes.borrow().is_empty() && self.held.is_empty() {
             return (Vec::new(), errors);
         }
         let mut sums = std::mem::take(&mut self.held);
-        for (rel, row, diff) in changes {
+        for (rel, row, diff) in self.sink.changes.take() {
             *sums.entry((rel, row)).or_default() += diff;
         }
         sums.retain(|_, n| *n != 0);
@@ -567,7 +605,9 @@ impl Flows {
 
     /// True if the relation may have changed since the last call.
     pub fn take_touched(&mut self, rel: RelId) -> bool {
-        self.touched.remove(&rel)
+        let was_touched = self.touched.contains(&rel);
+        self.touched.set(rel, false);
+        was_touched
     }
 
     /// The unavailable views, with the reason: they or their inputs did not converge.
@@ -615,14 +655,6 @@ pub fn ids(program: &Program) -> impl Iterator<Item = RelId> + use<> {
     (0..program.relations.len())
         .filter_map(|i| u32::try_from(i).ok())
         .map(RelId)
-}
-
-fn seeds(program: &Program) -> BTreeMap<RelId, u32> {
-    ids(program)
-        .map(|rel| (rel, program.relation(rel)))
-        .filter(|(_, r)| matches!(r.kind, RelKind::Table(TableClass::Replicated { .. })))
-        .map(|(rel, _)| (rel, digest::seed(program.stored_name(rel))))
-        .collect()
 }
 
 /// Builds the dataflows of the kept views on a worker of their own, and returns their operators.
@@ -673,7 +705,7 @@ fn install_views(
 fn backfills(
     program: &Program,
     views: &[ViewFlow],
-    lagging: &BTreeSet<RelId>,
+    lagging: &RelationSet,
 ) -> Vec<(Rc<Backfill>, Vec<RelId>)> {
     let mut all = Vec::new();
     for (flow, backfill) in views.iter().filter_map(|v| Some((v, v.backfill.clone()?))) {
@@ -687,18 +719,16 @@ fn backfills(
     all
 }
 
-fn lags(flow: &ViewFlow, lagging: &BTreeSet<RelId>) -> bool {
+fn lags(flow: &ViewFlow, lagging: &RelationSet) -> bool {
     flow.members.iter().all(|m| lagging.contains(m))
 }
 
-/// Finds the tables and views that must advance together, because an import with a stale frontier stalls its joins.
-fn downstream(
+/// The base tables of each dataflow, or none if it is not wanted.
+fn base_tables(
     program: &Program,
     views: &[ViewFlow],
     wanted: impl Fn(&ViewFlow) -> bool,
-    tables: impl Iterator<Item = RelId>,
-) -> Downstream {
-    // The base tables of each view.
+) -> Vec<BTreeSet<RelId>> {
     let mut sources: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
     let mut roots: Vec<BTreeSet<RelId>> = Vec::new();
     for flow in views {
@@ -717,29 +747,25 @@ fn downstream(
         }
         roots.push(if wanted(flow) { all } else { BTreeSet::new() });
     }
-    tables
-        .map(|table| {
-            let mut with = BTreeSet::from([table]);
-            // Advancing another table also advances that table's views.
-            loop {
-                let more: BTreeSet<RelId> = roots
-                    .iter()
-                    .filter(|r| !r.is_disjoint(&with))
-                    .flatten()
-                    .copied()
-                    .collect();
-                if more.is_subset(&with) {
-                    break;
-                }
-                with.extend(more);
-            }
-            let follow = roots
-                .iter()
-                .enumerate()
-                .filter(|(_, r)| !r.is_disjoint(&with))
-                .map(|(i, _)| i)
-                .collect();
-            (table, (with, follow))
-        })
-        .collect()
+    roots
+}
+
+/// Finds the tables and views that must advance together, because an import with a stale frontier stalls its joins.
+fn downstream(roots: &[BTreeSet<RelId>], table: RelId) -> Rc<Downstream> {
+    let mut with = BTreeSet::from([table]);
+    // Advancing another table also advances that table's views.
+    while let Some(more) = roots
+        .iter()
+        .find(|r| !r.is_disjoint(&with) && !r.is_subset(&with))
+    {
+        with.extend(more);
+    }
+    let views = roots
+        .iter()
+        .enumerate()
+        .filter(|(_, r)| !r.is_disjoint(&with));
+    Rc::new(Downstream {
+        views: views.map(|(at, _)| at).collect(),
+        tables: Vec::from_iter(with),
+    })
 }

@@ -200,6 +200,9 @@ impl State {
     /// The stored row of a table with this key, given in the primary arrangement's order.
     pub fn stored(&self, rel: RelId, key: &[u8]) -> Option<Row> {
         let id = *self.indexes.of(rel).first()?;
+        if self.flows().is_of_empty_table(id) {
+            return None;
+        }
         let def = self.indexes.get(id);
         let columns = self.program.relation(rel).keys.len();
         let point = Point {
