@@ -163,7 +163,7 @@ impl<'scope> Builder<'_, 'scope> {
                 }
                 outbox.route(rel, row, plan.regions.readers(rel));
             }
-            outbox.flush(context.tick, progress);
+            outbox.flush(context.tick, &mut context.spare, progress);
         })
     }
 
@@ -192,9 +192,9 @@ impl<'scope> Builder<'_, 'scope> {
                 .filter(|_| context.failure.is_none())
             {
                 context.failure = rules.run(plan, context, &inputs.batches, &mut outbox).err();
-                outbox.flush(tick, progress);
+                outbox.flush(tick, &mut context.spare, progress);
             }
-            inputs.batches.clear();
+            context.spare.take_events(&mut inputs.batches);
         });
     }
 
@@ -208,10 +208,11 @@ impl<'scope> Builder<'_, 'scope> {
                 output.send(
                     tick,
                     &mut context.take_effects(plan, &mut inputs.batches),
+                    &mut Vec::new(),
                     progress,
                 );
             }
-            inputs.batches.clear();
+            context.spare.take_effects(&mut inputs.batches);
         });
         let mut operator = OperatorBuilder::new("Tables".into(), self.scope);
         let mut inputs = InputPorts::new(&mut operator, vec![changes]);

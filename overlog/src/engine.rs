@@ -1,6 +1,7 @@
 //! The engine: tables and kept views on differential dataflow, event rules against its arrangements.
 
 pub mod agg;
+pub(crate) mod buffers;
 pub mod changes;
 mod compaction;
 pub mod dataflows;

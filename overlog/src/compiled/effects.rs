@@ -26,7 +26,7 @@ impl<'e> Effects<'e> {
         Effects {
             arena,
             wanted,
-            changes: Changes::with_room(16),
+            changes: Changes::default(),
             passed_on: Vec::new(),
             observed: Vec::new(),
             firings: Vec::new(),

@@ -135,8 +135,10 @@ impl<'s> Tables<'s> {
 
     /// Brings the views that a rule reads up to date with these tables.
     pub fn catch_up(&self, tables: &[u32]) {
-        let tables: Vec<RelId> = tables.iter().copied().map(RelId).collect();
-        self.state.catch_up_with(&tables);
+        let tables = self
+            .arena
+            .alloc_slice_fill_iter(tables.iter().copied().map(RelId));
+        self.state.catch_up_with(tables);
     }
 
     /// Whether all these tables have rows.

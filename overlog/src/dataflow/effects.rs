@@ -39,23 +39,27 @@ impl Context {
         }
         append(&mut self.output.observed, events);
         append(&mut self.output.messages, messages);
-        let mut changes = Changes::default();
+        let mut changes = std::mem::take(&mut self.writes);
         batches
             .iter()
-            .for_each(|batch| changes.extend(&batch.writes));
-        self.resolve(plan, changes)
+            .for_each(|batch| batch.writes.add_to(&mut changes));
+        let deltas = self.resolve(plan, &changes);
+        self.writes = changes.recycle();
+        deltas
     }
 
     /// Turns writes into changed rows, and notes their conflicts and errors.
-    pub fn resolve(&mut self, Plan { state, .. }: &Plan, changes: Changes<'_>) -> Vec<Delta> {
+    pub fn resolve(&mut self, Plan { state, .. }: &Plan, changes: &Changes<'_>) -> Vec<Delta> {
         if changes.is_empty() {
             return Vec::new();
         }
         let program = &state.program;
-        let applied = changes.apply(
+        let applied = changes.apply_in(
+            &self.arena,
             |rel| program.relation(rel),
             |rel, key| state.stored(rel, key),
         );
+        self.arena.reset();
         for (rel, winner, loser) in applied.conflicts {
             self.conflicts
                 .insert((program.relation(rel).name.clone(), winner, loser));

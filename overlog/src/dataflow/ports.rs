@@ -2,6 +2,7 @@
 //!
 //! Every operator keeps its initial capability, which allows all ticks. That makes timely's handles unnecessary.
 
+use crate::engine::buffers::recycle;
 use crate::engine::changes::Writes;
 use crate::engine::spine::Tick;
 use crate::ir::{Action, RelId};
@@ -31,6 +32,27 @@ pub(super) struct EffectBatch {
 impl Accountable for EffectBatch {
     fn record_count(&self) -> i64 {
         (self.writes.len() + self.rows.len()) as i64
+    }
+}
+
+/// Batches that receivers have emptied, which replace those that are sent.
+#[derive(Default)]
+pub(super) struct Spare {
+    events: Vec<Events>,
+    effects: Vec<EffectBatch>,
+}
+
+impl Spare {
+    pub fn take_events(&mut self, batches: &mut Vec<Events>) {
+        self.events.extend(batches.drain(..).map(recycle));
+    }
+
+    pub fn take_effects(&mut self, batches: &mut Vec<EffectBatch>) {
+        let empty = |EffectBatch { writes, rows }| EffectBatch {
+            writes: writes.recycle(),
+            rows: recycle(rows),
+        };
+        self.effects.extend(batches.drain(..).map(empty));
     }
 }
 
@@ -87,13 +109,20 @@ impl<C: Container> OutputPort<C> {
 
     /// Sends the contents of a batch, if it has any.
     #[inline]
-    pub fn send(&mut self, tick: Tick, batch: &mut C, progress: &mut Progress<'_>) {
+    pub fn send(
+        &mut self,
+        tick: Tick,
+        batch: &mut C,
+        spare: &mut Vec<C>,
+        progress: &mut Progress<'_>,
+    ) {
         if !batch.is_empty()
             && let Some(produced) = progress.shared.produceds.get_mut(self.0)
         {
             produced.update(tick, batch.record_count());
             progress.rows_out += batch.record_count().cast_unsigned();
             Message::push_at(batch, Stamp::from_elem(tick), &mut self.1);
+            *batch = spare.pop().unwrap_or_default();
         }
     }
 }
@@ -125,10 +154,11 @@ impl Outbox {
         }
     }
 
-    pub fn flush(&mut self, tick: Tick, progress: &mut Progress<'_>) {
+    pub fn flush(&mut self, tick: Tick, spare: &mut Spare, progress: &mut Progress<'_>) {
         for (port, batch) in self.regions.iter_mut().flatten() {
-            port.send(tick, batch, progress);
+            port.send(tick, batch, &mut spare.events, progress);
         }
-        self.to_effects.send(tick, &mut self.effects, progress);
+        self.to_effects
+            .send(tick, &mut self.effects, &mut spare.effects, progress);
     }
 }

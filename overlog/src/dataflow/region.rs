@@ -8,6 +8,7 @@ use super::ports::{Events, Outbox};
 use super::tick::{Context, Mode, Plan};
 use crate::api::RunError;
 use crate::compiled::{self, Effects, StageAgenda, Tables};
+use crate::engine::buffers::recycle;
 use crate::engine::interpreter::Stop;
 use crate::ir::{Action, RelId, RuleId};
 use crate::packed::Row;
@@ -15,6 +16,7 @@ use crate::plan::regions::{Call, Derives, Region};
 use crate::plan::stages::Stage;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 
 pub(super) struct RegionOperator {
     number: usize,
@@ -73,6 +75,8 @@ impl RegionOperator {
         );
         tables.swap_buffers(&mut context.buffers);
         let mut effects = Effects::new(arena, &[]);
+        (effects.changes, effects.passed_on) =
+            (take(&mut context.writes), take(&mut context.passed_on));
         std::mem::swap(&mut effects.firings, &mut context.firings);
         // Only the interpreter checks whether a view is available.
         let generated = plan
@@ -93,6 +97,8 @@ impl RegionOperator {
         if outcome.is_ok() {
             step.pass_on(&context.captured, &effects, outbox);
         }
+        (context.writes, context.passed_on) =
+            (effects.changes.recycle(), recycle(effects.passed_on));
         context.firings = effects.firings;
         (context.generated_budget, context.interpreted_budget) =
             (tables.rows_left().unwrap_or(0), self.interpreter.budget);
@@ -117,7 +123,7 @@ impl RegionOperator {
     fn prepare(&mut self, plan: &Plan, region: &Region) {
         self.agenda.reset();
         for (event, _) in self.filled.drain(..) {
-            self.seen.get_mut(event).map(std::mem::take);
+            self.seen.get_mut(event).map(take);
         }
         let flows = plan.state.flows();
         for (word, needed, known) in &mut self.tables {
@@ -170,7 +176,7 @@ impl<'t> Step<'_, 't> {
             }
             self.wake(event);
         }
-        let mut filled = std::mem::take(&mut self.operator.filled);
+        let mut filled = take(&mut self.operator.filled);
         filled
             .iter_mut()
             .for_each(|(event, received)| *received = self.len(*event));
@@ -315,7 +321,7 @@ impl<'t> Step<'_, 't> {
 
     /// Fills the batches for later regions and for Effects.
     fn pass_on(&mut self, captured: &BTreeSet<RelId>, effects: &Effects<'_>, outbox: &mut Outbox) {
-        let filled = std::mem::take(&mut self.operator.filled);
+        let filled = take(&mut self.operator.filled);
         for &(event, received) in &filled {
             let rel = self.relation(event);
             let readers = self.plan.regions.readers(rel).after(self.operator.number);
@@ -337,7 +343,7 @@ impl<'t> Step<'_, 't> {
             .effects
             .rows
             .extend(effects.passed_on.iter().map(owned));
-        outbox.effects.writes = effects.changes.to_writes();
+        outbox.effects.writes.extend(&effects.changes);
     }
 
     fn relation(&self, event: usize) -> RelId {

@@ -1,15 +1,17 @@
 //! What the operators share: the plan, and the settings, counters and results of the running tick.
 
+use super::ports::Spare;
 use super::trace::Tracer;
 use crate::api::{Options, Output, RunError, Time};
 use crate::compiled::{ReadBuffers, Rules};
+use crate::engine::changes::Changes;
 use crate::engine::index::Snapshot;
 use crate::engine::interpreter::{Stop, World};
 use crate::engine::relation_set::RelationSet;
 use crate::engine::spine::Tick;
 use crate::engine::state::{Delta, State};
 use crate::engine::statistics::Clock;
-use crate::ir::{Program, RelId, RuleId};
+use crate::ir::{Action, Program, RelId, RuleId};
 use crate::packed::{self, Row};
 use crate::plan::Schedule;
 use crate::plan::regions::Regions;
@@ -90,6 +92,9 @@ pub(crate) struct Context {
     pub(super) arena: Bump,
     pub(super) snapshots: Vec<OnceCell<Snapshot>>,
     pub(super) buffers: ReadBuffers,
+    pub(super) writes: Changes<'static>,
+    pub(super) passed_on: Vec<(RelId, Action, &'static [u8])>,
+    pub(super) spare: Spare,
     pub(super) meters: Vec<Meter>,
     /// When the previous operator ended.
     measured_ns: u64,

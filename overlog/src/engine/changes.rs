@@ -1,10 +1,13 @@
 //! The end of a tick: deletions, then insertions, then updates of each table, key by key.
 
+use crate::engine::buffers::recycle;
 use crate::engine::views::merge_value;
 use crate::exact_sum::ExactSum;
 use crate::ir::{Column, Lattice, RelId, Relation, RuleId};
 use crate::packed::{self, Row};
 use crate::value::Value;
+use bumpalo::Bump;
+use bumpalo::collections::Vec as ArenaVec;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -26,9 +29,6 @@ enum Operation<'a> {
     Insert(&'a [u8]),
     Set(Set<'a>),
 }
-
-/// Up to this many entries are searched linearly instead of hashed.
-const FEW: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Pending<'a> {
@@ -78,6 +78,42 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
+    pub fn extend(&mut self, changes: &Changes<'_>) {
+        for pending in &changes.pending {
+            let parts = [pending.key, pending.value()];
+            parts
+                .iter()
+                .for_each(|part| self.bytes.extend_from_slice(part));
+            self.operations.push((
+                pending.rel,
+                pending.operation.with(&[]),
+                parts.map(<[u8]>::len),
+            ));
+        }
+    }
+
+    pub fn add_to<'a>(&'a self, changes: &mut Changes<'a>) {
+        let mut rest = self.bytes.as_slice();
+        changes
+            .pending
+            .extend(self.operations.iter().map(|&(rel, operation, lengths)| {
+                let [key, value] =
+                    lengths.map(|length| rest.split_off(..length).unwrap_or_default());
+                Pending {
+                    rel,
+                    key,
+                    operation: operation.with(value),
+                }
+            }));
+    }
+
+    pub fn recycle(self) -> Writes {
+        Writes {
+            bytes: recycle(self.bytes),
+            operations: recycle(self.operations),
+        }
+    }
+
     pub fn len(&self) -> usize {
         self.operations.len()
     }
@@ -109,38 +145,11 @@ impl<'a> Changes<'a> {
         self.pending.truncate(len);
     }
 
-    pub(crate) fn to_writes(&self) -> Writes {
-        let mut bytes = Vec::with_capacity(
-            self.pending
-                .iter()
-                .map(|p| p.key.len() + p.value().len())
-                .sum(),
-        );
-        let own = |pending: &Pending<'_>| {
-            let parts = [pending.key, pending.value()];
-            parts.iter().for_each(|part| bytes.extend_from_slice(part));
-            (
-                pending.rel,
-                pending.operation.with(&[]),
-                parts.map(<[u8]>::len),
-            )
-        };
-        let operations = self.pending.iter().map(own).collect();
-        Writes { bytes, operations }
-    }
-
-    pub(crate) fn extend(&mut self, writes: &'a Writes) {
-        let mut rest = writes.bytes.as_slice();
-        self.pending
-            .extend(writes.operations.iter().map(|&(rel, operation, lengths)| {
-                let [key, value] =
-                    lengths.map(|length| rest.split_off(..length).unwrap_or_default());
-                Pending {
-                    rel,
-                    key,
-                    operation: operation.with(value),
-                }
-            }));
+    /// An empty list with the same allocation.
+    pub(crate) fn recycle<'b>(self) -> Changes<'b> {
+        Changes {
+            pending: recycle(self.pending),
+        }
     }
 
     /// Whether no changes are pending.
@@ -181,16 +190,28 @@ impl<'a> Changes<'a> {
     pub fn apply<'r>(
         self,
         relation: impl Fn(RelId) -> &'r Relation,
+        stored: impl FnMut(RelId, &[u8]) -> Option<Row>,
+    ) -> Applied {
+        self.apply_in(&Bump::new(), relation, stored)
+    }
+
+    pub(crate) fn apply_in<'r>(
+        &self,
+        arena: &Bump,
+        relation: impl Fn(RelId) -> &'r Relation,
         mut stored: impl FnMut(RelId, &[u8]) -> Option<Row>,
     ) -> Applied {
+        let (firsts, next) = self.by_key(arena);
         let mut applied = Applied {
-            deltas: Vec::with_capacity(2 * self.pending.len()),
+            deltas: Vec::with_capacity(2 * firsts.len()),
             ..Applied::default()
         };
-        let mut change = KeyChange::default();
-        let (mut firsts, next) = self.by_key();
-        firsts.sort_by_key(|at| self.pending.get(*at).map(|a| a.rel));
-        for first in firsts {
+        let mut change = KeyChange {
+            deleted: false,
+            inserts: ArenaVec::new_in(arena),
+            sets: ArenaVec::new_in(arena),
+        };
+        for (_, first) in firsts {
             let Some(Pending { rel, key, .. }) = self.pending.get(first).copied() else {
                 continue;
             };
@@ -211,58 +232,36 @@ impl<'a> Changes<'a> {
         applied
     }
 
-    /// Groups operations by key, as linked lists. Returns the list heads and each operation's successor.
-    fn by_key(&self) -> (Vec<usize>, Vec<Option<usize>>) {
-        if self.pending.len() <= FEW {
-            return self.few_by_key();
-        }
+    /// Groups operations by key, as linked lists. Returns the list heads, by table, and each operation's successor.
+    fn by_key<'b>(&self, arena: &'b Bump) -> (ArenaVec<'b, (RelId, usize)>, &'b [Option<usize>]) {
         let hasher = DefaultHashBuilder::default();
         let hash = |a: &Pending<'_>| hasher.hash_one((a.rel, a.key));
-        let mut lasts: HashTable<usize> = HashTable::with_capacity(self.pending.len());
-        let mut next = vec![None; self.pending.len()];
-        let mut firsts = Vec::with_capacity(self.pending.len());
+        let mut lasts = HashTable::with_capacity_in(self.pending.len(), arena);
+        let next = arena.alloc_slice_fill_copy(self.pending.len(), None);
+        let mut firsts = ArenaVec::with_capacity_in(self.pending.len(), arena);
         for (at, pending) in self.pending.iter().enumerate() {
             let same = |other: &usize| {
                 let other = self.pending.get(*other);
                 other.is_some_and(|o| o.rel == pending.rel && o.key == pending.key)
             };
-            match lasts.find_mut(hash(pending), same) {
-                Some(last) => {
-                    if let Some(link) = next.get_mut(*last) {
-                        *link = Some(at);
-                    }
-                    *last = at;
-                }
-                None => {
-                    lasts.insert_unique(hash(pending), at, |at| {
-                        self.pending.get(*at).map_or(0, hash)
-                    });
-                    firsts.push(at);
-                }
+            let entry = lasts.entry(hash(pending), same, |at| {
+                self.pending.get(*at).map_or(0, hash)
+            });
+            let last = std::mem::replace(entry.or_insert(at).get_mut(), at);
+            match next.get_mut(last).filter(|_| last != at) {
+                Some(link) => *link = Some(at),
+                None => firsts.push((pending.rel, at)),
             }
         }
+        firsts.sort_by_key(|(rel, _)| *rel);
         (firsts, next)
-    }
-
-    /// `by_key` without hashing.
-    fn few_by_key(&self) -> (Vec<usize>, Vec<Option<usize>>) {
-        let is_of = |a: &Pending<'_>, b: &Pending<'_>| a.rel == b.rel && a.key == b.key;
-        let later = |at: usize| self.pending.iter().enumerate().skip(at + 1);
-        let next = self.pending.iter().enumerate().map(|(at, pending)| {
-            let same = later(at).find(|(_, other)| is_of(pending, other));
-            same.map(|(next, _)| next)
-        });
-        let next: Vec<Option<usize>> = next.collect();
-        let firsts = (0..self.pending.len()).filter(|at| !next.contains(&Some(*at)));
-        (firsts.collect(), next)
     }
 }
 
-#[derive(Default)]
 struct KeyChange<'a> {
     deleted: bool,
-    inserts: Vec<&'a [u8]>,
-    sets: Vec<Set<'a>>,
+    inserts: ArenaVec<'a, &'a [u8]>,
+    sets: ArenaVec<'a, Set<'a>>,
 }
 
 impl<'a> KeyChange<'a> {
@@ -312,7 +311,7 @@ fn insert(
     rel: RelId,
     relation: &Relation,
     kept: Option<&[u8]>,
-    inserts: &mut Vec<&[u8]>,
+    inserts: &mut ArenaVec<'_, &[u8]>,
     applied: &mut Applied,
 ) -> Option<Row> {
     inserts.sort_unstable();
@@ -373,11 +372,19 @@ fn update(
             out.extend_from_slice(old);
             continue;
         };
-        if !first.add && declared.lattice.is_none() && here.next().is_none() {
+        let is_same = |other: &Set<'_>| !other.add && other.value == first.value;
+        if !first.add && declared.lattice.is_none() && here.all(is_same) {
             out.extend_from_slice(first.value);
             continue;
         }
         let here = || sets.iter().filter(|s| s.column == column);
+        let add = |sum: i64, set: &Set<'_>| {
+            sum.checked_add(packed::unpack_int(set.value).filter(|_| set.add)?)
+        };
+        if let Some(sum) = packed::unpack_int(old).and_then(|old| here().try_fold(old, add)) {
+            packed::pack_int(sum, &mut out);
+            continue;
+        }
         let mut value = old.to_vec();
         let values: BTreeSet<&[u8]> = here().filter(|s| !s.add).map(|s| s.value).collect();
         if let Some(greatest) = values.last() {

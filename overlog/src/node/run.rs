@@ -42,7 +42,7 @@ impl Node {
         if !changes.is_empty() {
             // Only the errors and conflicts of facts reach the first tick.
             let (plan, mut context) = (&self.dataflow.plan, self.context());
-            let deltas = context.resolve(plan, changes);
+            let deltas = context.resolve(plan, &changes);
             context.change_tables(plan, deltas);
             context.output.watch.clear();
         }
