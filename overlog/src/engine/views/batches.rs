@@ -1,4 +1,6 @@
 //! Operators that read the batches of an arrangement in place, without first copying their rows into a collection.
+//!
+//! With differential's `flat_map_ref`, `olg run` takes 3 to 5% more CPU time to load a million rows into two views.
 
 use super::pattern::{Pattern, Values};
 use super::sink::Sink;

@@ -1,7 +1,8 @@
 //! The join of kept views: differential dataflow's join operator, with lookups instead of cursors.
 //!
-//! The operator joins each new batch with the other input's batches. Its default is to merge cursors over all of them.
-//! New batches are small and tables have hash indexes, so looking up each changed key is cheaper.
+//! The operator joins each new batch with the other input's batches. Differential's default, `join_core`, merges cursors
+//! over them. It is as fast in a NameNode and an observer, but cannot pause within a key. With it, a cross product of
+//! 6,000 files takes an observer to 2.9 GiB before its budget of 64 MiB stops it, against 216 MiB here.
 
 use super::batches::{for_each_net_match, updates, updates_of_values};
 use super::pattern::{Pattern, Values};

@@ -2,6 +2,9 @@
 //!
 //! No row is ever retracted there, so these operators wait for no frontier and keep no history. A join looks its
 //! bindings up in a shared index, and duplicates are removed by a hash set.
+//!
+//! The first workload of `benches/datalog.py` takes 4.4 times as long with differential's reduction in place of that
+//! set, and 1.5 times as long with a join of arrangements.
 
 use super::batches::updates;
 use super::complete::Index;

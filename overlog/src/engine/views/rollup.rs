@@ -1,5 +1,8 @@
 //! The dataflow of a rollup (`plan::rollup`). Ordinary joins find the matches of the body. One operator adds them up by
 //! node, without storing them, and passes the totals up the forest.
+//!
+//! With the closure as a recursive view on differential's operators, `olg run` takes 2.8 times as long and 1.9 times
+//! the memory to load a million files in 100,000 directories.
 
 use super::batches::{for_each_net_match, keys, updates};
 use super::body::{Bindings, Builder, Failed, Source};

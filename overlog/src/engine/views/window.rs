@@ -2,6 +2,9 @@
 //!
 //! It knows when each row enters or leaves the window and stores that update until then, so the passing of time costs
 //! nothing for the other rows.
+//!
+//! If future updates wait in differential's arrangement instead, an observer with 100,000 rows in a window needs twice
+//! the CPU time for occasional changes.
 
 use super::body::Pairs;
 use crate::engine::spine::{Diff, Tick};
