@@ -11,7 +11,7 @@ use crate::plan::{Schedule, graph};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// With this many, a NameNode's command, read request or Paxos message visits at most three regions in a tick.
+/// Each region that a tick visits adds a channel and a copy of its events.
 const MAX_REGIONS: usize = 10;
 
 /// The number of events in a region's name.
