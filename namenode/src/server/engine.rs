@@ -685,7 +685,7 @@ impl Engine {
             false => row.clone(),
         };
         let inputs = vec![(self.rules.inputs.decided, decided)];
-        // The slot counts as applied even if the run fails: limits are deterministic, so it fails on every NameNode.
+        // The slot counts as applied even if the run fails: from rule level 3 on, that depends only on the log.
         self.applied = slot;
         self.changed_ns = started.cast_signed();
         let early = u64::from(is_active(Mutant::NotesAppliedTooSoon));

@@ -126,3 +126,36 @@ impl Levels {
         Some((self.relations?.format_raised, row))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use overlog::{CompileOptions, Options, Sources, Time, compile};
+
+    #[test]
+    fn the_row_limit_applies_to_slots_only_before_level_3() {
+        let mut sources = Sources::new();
+        sources.add(
+            "test.olg",
+            "event release_started(N: int); event level_activated(N: int); event raise_format(N: int);
+            event format_raised(N: int); event decided(Level: int, Rows: int); table soft(N: int) volatile;
+            table rule_level(Level: int) keys() replicated by decided;
+            rule_level(Level) :- decided(Level, _); soft(N) :- decided(_, Rows), N in range(0, Rows);",
+        );
+        let (program, _) = compile("test.olg", &sources, &[], CompileOptions::default()).unwrap();
+        let (mut levels, decided) = (Levels::new(&program), program.find("decided").unwrap());
+        let mut options = Options::new(Value::addr("nn"));
+        options.max_rows = 10;
+        let mut node = Node::new(program.into(), options).unwrap();
+        node.start(true, Time::default()).unwrap();
+        let mut applies = |level: i64, rows: i64| {
+            levels.prepare_slot(&mut node);
+            let slot = (decided, Row::new(&[level, rows].map(Value::Int)));
+            node.run(vec![slot], Time::default()).is_ok()
+        };
+        for level in 0..=3 {
+            assert!(applies(level, 0));
+            assert_eq!(applies(level, 20), level == 3);
+        }
+    }
+}
