@@ -255,15 +255,15 @@ impl<'scope> Builder<'_, 'scope> {
         let (plan, context) = (Rc::clone(self.plan), Rc::clone(self.context));
         let (at, address) = (operator.index() - 1, operator.operator_info().address);
         operator.build(move |shared| {
-            let (context, mut progress) = (
-                &mut *context.borrow_mut(),
-                Progress {
-                    shared,
-                    rows_in: 0,
-                    rows_out: 0,
-                },
-            );
+            let context = &mut *context.borrow_mut();
+            let mut progress = Progress {
+                shared,
+                senders: context.senders,
+                rows_in: 0,
+                rows_out: 0,
+            };
             logic(&plan, context, &mut progress);
+            context.senders |= u32::from(progress.rows_out > 0) << (at + 1);
             context.measure(at, progress.rows_in, progress.rows_out);
             true
         });

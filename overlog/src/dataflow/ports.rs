@@ -59,6 +59,8 @@ impl Spare {
 /// What an operator has received and sent in one step.
 pub(super) struct Progress<'a> {
     pub shared: &'a mut SharedProgress<Tick>,
+    /// A bit for each operator that has sent anything in this tick. Polling the other channels would miss the cache.
+    pub senders: u32,
     pub rows_in: u64,
     pub rows_out: u64,
 }
@@ -66,6 +68,8 @@ pub(super) struct Progress<'a> {
 /// All inputs of an operator.
 pub(super) struct InputPorts<C: Container> {
     channels: Vec<<Pipeline as ParallelizationContract<Tick, C>>::Puller>,
+    /// A bit for the sender of each channel, which are in that order.
+    senders: u32,
     pub batches: Vec<C>,
 }
 
@@ -75,17 +79,28 @@ impl<C: Container> InputPorts<C> {
         streams: Vec<Stream<'scope, Tick, C>>,
     ) -> Self {
         let (mut channels, batches) = (Vec::new(), Vec::new());
+        let senders = streams.iter().map(|stream| 1 << stream.name().node).sum();
         for stream in streams {
             channels.push(operator.new_input(stream, Pipeline));
             operator.set_notify_for(channels.len() - 1, FrontierInterest::Never);
         }
-        InputPorts { channels, batches }
+        InputPorts {
+            channels,
+            senders,
+            batches,
+        }
     }
 
     /// Collects the batches of a tick, and returns that tick if there are any. A channel carries at most one.
     pub fn receive(&mut self, progress: &mut Progress<'_>) -> Option<Tick> {
-        let mut tick = None;
-        for (channel, consumed) in self.channels.iter_mut().zip(&mut progress.shared.consumeds) {
+        let (mut tick, mut left) = (None, self.senders & progress.senders);
+        while left != 0 {
+            let at = (self.senders & ((1 << left.trailing_zeros()) - 1)).count_ones() as usize;
+            left &= left - 1;
+            let (channel, consumed) = self
+                .channels
+                .get_mut(at)
+                .zip(progress.shared.consumeds.get_mut(at))?;
             if let Some(Message { stamp, data, .. }) = channel.pull().take() {
                 tick = stamp.iter().next().copied();
                 consumed.update(tick?, data.record_count());
@@ -130,6 +145,7 @@ impl<C: Container> OutputPort<C> {
 /// The outputs of Input or of a region, with the batches that are being filled.
 pub(super) struct Outbox {
     regions: Vec<Option<(OutputPort<Events>, Events)>>,
+    filled: RegionSet,
     to_effects: OutputPort<EffectBatch>,
     pub effects: EffectBatch,
 }
@@ -143,10 +159,12 @@ impl Outbox {
             regions,
             to_effects,
             effects: EffectBatch::default(),
+            filled: RegionSet::default(),
         }
     }
 
     pub fn route(&mut self, rel: RelId, row: Row, regions: RegionSet) {
+        self.filled.add(regions);
         for (region, row) in regions.zip(std::iter::repeat_n(row, regions.count())) {
             if let Some(Some((_, batch))) = self.regions.get_mut(region) {
                 batch.push((rel, row));
@@ -155,8 +173,10 @@ impl Outbox {
     }
 
     pub fn flush(&mut self, tick: Tick, spare: &mut Spare, progress: &mut Progress<'_>) {
-        for (port, batch) in self.regions.iter_mut().flatten() {
-            port.send(tick, batch, &mut spare.events, progress);
+        for region in std::mem::take(&mut self.filled) {
+            if let Some(Some((port, batch))) = self.regions.get_mut(region) {
+                port.send(tick, batch, &mut spare.events, progress);
+            }
         }
         self.to_effects
             .send(tick, &mut self.effects, &mut spare.effects, progress);

@@ -94,6 +94,7 @@ pub(crate) struct Context {
     pub(super) buffers: ReadBuffers,
     pub(super) writes: Changes<'static>,
     pub(super) passed_on: Vec<(RelId, Action, &'static [u8])>,
+    pub(super) senders: u32,
     pub(super) spare: Spare,
     pub(super) meters: Vec<Meter>,
     /// When the previous operator ended.
@@ -122,6 +123,7 @@ impl Context {
         };
         state.begin_tick(self.sys_tick(), self.interpreted_budget);
         self.firings.clear();
+        self.senders = 0;
         let program = &state.program;
         if self.has_observers {
             self.captured.clear();

@@ -72,6 +72,10 @@ impl RegionSet {
         RegionSet(self.0 & (u16::MAX << (region + 1)))
     }
 
+    pub fn add(&mut self, more: RegionSet) {
+        self.0 |= more.0;
+    }
+
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
