@@ -12,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// A lasting shortage is logged once in this many attempts.
@@ -146,6 +147,12 @@ impl Io {
         future: F,
     ) -> Result<F::Output, Elapsed> {
         let mut future = pin!(future);
+        // Most transfers complete at once, and need neither the clock nor a timer.
+        if matches!(self.inner, Inner::Real(_))
+            && let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
+        {
+            return Ok(output);
+        }
         let (mut seen, mut seen_ns, mut left) = (progress(), self.mono_ns(), limit);
         loop {
             let watched = poll_fn(|cx| {

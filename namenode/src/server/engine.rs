@@ -414,10 +414,12 @@ impl Engine {
     /// A follower that has just voted leaves the processor to the next round, and applies several slots in a row later.
     /// Any run that logs nothing ends the delay, so a new leader does not wait for it.
     fn defer_decisions(&mut self, has_voted: bool) {
-        let is_follower = matches!(self.context.role.get(), Role::Follows(Some(_)));
-        let defers = has_voted && is_follower && !self.decisions.is_empty();
-        let until_ns = (self.deferred_until_ns).unwrap_or(now(&self.io).mono_ns + APPLY_DELAY_NS);
-        self.deferred_until_ns = defers.then_some(until_ns);
+        let defers = has_voted
+            && !self.decisions.is_empty()
+            && matches!(self.context.role.get(), Role::Follows(Some(_)));
+        let until_ns =
+            || (self.deferred_until_ns).unwrap_or(now(&self.io).mono_ns + APPLY_DELAY_NS);
+        self.deferred_until_ns = defers.then(until_ns);
     }
 
     /// Applies committed slots, unless they are deferred. The connections last had a turn at `turn_ns`.

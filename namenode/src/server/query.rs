@@ -211,9 +211,9 @@ impl Queries {
                 self.run_class(rules, class, &mut inputs);
             }
         }
-        let start_ns = self.io.mono_ns();
+        let start_ns = reclaims.then(|| self.io.mono_ns());
         self.has_garbage = rules.node.reclaim(if reclaims { RECLAIM_STEPS } else { 0 });
-        if reclaims {
+        if let Some(start_ns) = start_ns {
             self.scans.charge(start_ns, self.io.mono_ns());
         }
         inputs

@@ -203,6 +203,9 @@ impl Engine {
     }
 
     pub(super) fn signal_ready(&mut self) {
+        if self.ready.is_none() {
+            return;
+        }
         let serves = self.context.role.get() == Role::Leads
             && self.leadership.until_ns > now(&self.io).mono_ns;
         if (serves || self.leadership.others || !self.context.founder)
