@@ -294,7 +294,10 @@ impl Group {
             let authority = self.authority.to_pem();
             io.write_atomic(&config.data.join(AUTHORITY), authority.as_bytes())
                 .await?;
-            Server::start_local(io, config).await.map(Running::NameNode)
+            Server::start_local(io, config)
+                .await
+                .map(Running::NameNode)
+                .map_err(anyhow::Error::from)
         } else {
             let config = boomfs_datanode::Config {
                 scrub: Scrub {
