@@ -335,11 +335,11 @@ fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
     );
     for partition in 0..2 {
         let start = format!("equal digests in partition {partition} ");
-        let is_mixed = |line: &str| line.contains("(compiled)") && line.contains("(dataflow)");
+        let has_all = |line: &str| line.matches("(dataflow)").count() == 3;
         ensure!(
             ran.stdout
                 .lines()
-                .any(|line| line.starts_with(&start) && is_mixed(line)),
+                .any(|line| line.starts_with(&start) && has_all(line)),
             "{ran}"
         );
     }
