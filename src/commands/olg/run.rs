@@ -30,7 +30,6 @@ pub struct Args {
     /// Print these tables or views at the end [default: all, unless the script prints something]
     #[arg(long, value_name = "RELATION,..", value_delimiter = ',')]
     dump: Vec<String>,
-    /// How to evaluate event rules. Compiled code exists only for the built-in NameNode rules, so any other program
     /// Has no effect
     #[arg(long, hide = true)]
     engine: Option<EngineFlag>,
