@@ -119,7 +119,7 @@ class BrowserTest(unittest.TestCase):
         self.follow("Dataflow")
         rules = self.panel("Event rules")
         expect(rules.get_by_label("Channels").locator("circle")).to_have_count(13)
-        ticks = rules.get_by_role("row", name="decided").get_by_role("cell").nth(1)
+        ticks = rules.get_by_role("row", name="on request").get_by_role("cell").nth(1)
         expect(ticks).to_have_text("0")
         deadline = time.monotonic() + DEADLINE_SECONDS
         while ticks.inner_text() == "0":
