@@ -5,13 +5,6 @@ use boomfs_benches::measure::us;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// The pairs of clusters whose ratio is printed.
-const RATIOS: [(&str, &str); 3] = [
-    ("dataflow", "compiled"),
-    ("compiled", "baseline"),
-    ("dataflow", "baseline"),
-];
-
 /// The measurements of one turn.
 pub(crate) struct Turn {
     pub(crate) operations: usize,
@@ -88,13 +81,13 @@ impl Report {
             for (name, turns) in clusters.iter().filter_map(|c| Some((c, of(c)?))) {
                 line(name, turns.iter().map(figures).unzip(), 0);
             }
-            for (one, other) in RATIOS {
-                if let Some((above, below)) = of(one).zip(of(other)) {
-                    // Comparing within each round cancels drift in the machine's speed.
-                    let pairs = above.iter().map(figures).zip(below.iter().map(figures));
-                    let ratios = pairs.map(|(a, b)| (a.0 / b.0, a.1 / b.1));
-                    line(&format!("{one} / {other}"), ratios.unzip(), 2);
-                }
+            if let [one, other] = clusters
+                && let Some((above, below)) = of(one).zip(of(other))
+            {
+                // Comparing within each round cancels drift in the machine's speed.
+                let pairs = above.iter().map(figures).zip(below.iter().map(figures));
+                let ratios = pairs.map(|(a, b)| (a.0 / b.0, a.1 / b.1));
+                line(&format!("{one} / {other}"), ratios.unzip(), 2);
             }
         }
     }
