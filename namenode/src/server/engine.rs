@@ -69,6 +69,9 @@ const APPLY_DELAY_NS: i64 = 20_000_000;
 /// How long the engine may apply slots before the connections get a turn.
 const TURN_NS: u64 = 250_000;
 
+/// NameNodes compare their digests after the multiples of this slot number. It must be the same in all releases.
+const DIGEST_SLOTS: u64 = 16;
+
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
 
@@ -709,9 +712,10 @@ impl Engine {
                 self.feed_one(self.rules.inputs.decided, input::nothing(slot));
             }
         }
-        let digest = self.rules.node.digest();
-        let state = input::state(slot, digest.sum);
-        self.unhurried.push((self.rules.inputs.state, state));
+        if slot.is_multiple_of(DIGEST_SLOTS) {
+            let state = input::state(slot, self.rules.node.digest().sum);
+            self.unhurried.push((self.rules.inputs.state, state));
+        }
         if self.leadership.ballot.is_some() && self.context.role.get() != Role::Leads {
             self.look_up_defaults();
         }
