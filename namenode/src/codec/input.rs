@@ -281,9 +281,13 @@ pub(crate) fn voted_slot(vote: &Row) -> Option<u64> {
 /// Whether the ballot, slots and counts in another NameNode's message are small enough for the rules' arithmetic.
 pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();
-    message.columns.iter().all(|column| {
-        let (value, behind) = packed::split_first(rest);
-        rest = behind;
+    let last = message.columns.len().saturating_sub(1);
+    message.columns.iter().enumerate().all(|(at, column)| {
+        // Finding the end of a batch would be costly.
+        let value = match at == last {
+            true => rest,
+            false => rest.split_off(..packed::skip(rest)).unwrap_or_default(),
+        };
         let (number, most) = match column.name.as_str() {
             "Ballot" => {
                 let items = value.strip_prefix(&[LIST]).unwrap_or_default();

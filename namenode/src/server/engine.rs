@@ -606,7 +606,8 @@ impl Engine {
             .filter(|c| local(c.rel))
             .partition(|c| !c.insert);
         let key = |c: &overlog::api::Change| (c.rel, key_of(program.relation(c.rel), &c.row));
-        let replaced: BTreeSet<(RelId, Vec<u8>)> = came.iter().map(|c| key(c)).collect();
+        let replacements = came.iter().take_while(|_| !gone.is_empty());
+        let replaced: BTreeSet<(RelId, Vec<u8>)> = replacements.map(|c| key(c)).collect();
         for change in gone {
             let (rel, key) = key(change);
             if !replaced.contains(&(rel, key.clone())) {

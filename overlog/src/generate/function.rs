@@ -509,6 +509,7 @@ impl<'g> Function<'g> {
             (Col::Skip, _) => Ty::ANY,
             _ => ty,
         };
+        let last = types.len().wrapping_sub(1);
         let types = cols.iter().zip(types).map(stays_packed);
         let columns = Vec::from_iter(
             (0..)
@@ -525,6 +526,10 @@ impl<'g> Function<'g> {
             }
             match run {
                 [(_, Col::Skip, _)] => self.line(&format!("take(&mut p{n});")),
+                // Finding the end of a long list would be costly.
+                [(at, col, ty @ Ty::Packed(_))] if *at == last => {
+                    self.bind(col, &format!("p{n}"), *ty)
+                }
                 [(_, col, ty)] => self.bind(col, &format!("{}(&mut p{n})", ty.take()), *ty),
                 _ => self.take_run(n, run),
             }
