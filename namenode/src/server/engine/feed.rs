@@ -24,8 +24,12 @@ const MAX_READS: usize = 1_024;
 /// Approximate limit on event bytes per run. Eight slots of this size must fit in one catch-up message.
 const MAX_RUN_BYTES: usize = 384 << 10;
 
-/// Minimum number of waiting requests that a run takes.
-const MIN_SHARE: usize = 16;
+/// Minimum number of waiting read requests and other events that a run takes.
+const MIN_READS: usize = 16;
+
+/// The same for commands. A slot costs the NameNodes as much as about 15 commands in it. With 64 in flight, a minimum
+/// of 64 is slower on one NameNode, because the client and the engine no longer overlap.
+const MIN_COMMANDS: usize = 48;
 
 impl Engine {
     /// Collects due timers, Paxos messages and one run's share of the backlog.
@@ -59,7 +63,7 @@ impl Engine {
         let before = feed.inputs.len();
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
-        let share = self.backlog.len().div_ceil(2).max(MIN_SHARE);
+        let share = self.backlog.len().div_ceil(2);
         self.are_reports_paused = !self
             .pacing
             .admits_reports(feed.has_timed_work, time.mono_ns);
@@ -75,9 +79,9 @@ impl Engine {
                 break;
             };
             let others = feed.inputs.len() - before - feed.commands.len();
-            let enough = feed.awaited >= share
+            let enough = feed.awaited >= share.max(MIN_COMMANDS)
                 || feed.commands.len() >= MAX_COMMANDS
-                || others >= share.min(MAX_READS)
+                || others >= share.clamp(MIN_READS, MAX_READS)
                 || feed.bytes >= MAX_RUN_BYTES
                 || feed.steps >= steps::MOST;
             if self.has_to_wait(queued, time) {
