@@ -108,8 +108,7 @@ impl Server {
         config: Config,
         queries: QueryOptions,
     ) -> Result<Server, ServerError> {
-        let mut rule_set = RuleSet::own()?;
-        rule_set.queries = queries;
+        let rule_set = move || RuleSet::own().map(|own| RuleSet { queries, ..own });
         Server::start_with(io, config, rule_set).await
     }
 
@@ -127,7 +126,13 @@ impl Server {
         Server::start_with_options(io, config, queries).await
     }
 
-    async fn start_with(io: Io, config: Config, rule_set: RuleSet) -> Result<Server, ServerError> {
+    /// Calls `rule_set` on the engine's thread. Compiling frees more memory than it keeps, and the allocator reuses
+    /// that only on the same thread.
+    async fn start_with(
+        io: Io,
+        config: Config,
+        rule_set: impl FnOnce() -> Result<RuleSet, ServerError> + Send + 'static,
+    ) -> Result<Server, ServerError> {
         let (stop, stopped) = watch::channel(Stop::Run);
         let (ready, is_ready) = oneshot::channel();
         let (end, ended) = watch::channel(None);
@@ -259,7 +264,7 @@ impl Drop for Server {
 fn spawn_thread(
     io: Io,
     config: Config,
-    rule_set: RuleSet,
+    rule_set: impl FnOnce() -> Result<RuleSet, ServerError> + Send + 'static,
     stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
@@ -272,10 +277,11 @@ fn spawn_thread(
             background.worker_threads(1).thread_name("background");
             Ok((runtime, background.enable_all().build()?))
         });
-        let (runtime, background) = match runtimes {
-            Ok(runtimes) => runtimes,
+        let runtimes = runtimes.map_err(|e| ServerError::Thread(e.to_string()));
+        let ((runtime, background), rule_set) = match runtimes.and_then(|r| Ok((r, rule_set()?))) {
+            Ok(all) => all,
             Err(e) => {
-                let _ = ready.send(Err(ServerError::Thread(e.to_string())));
+                let _ = ready.send(Err(e));
                 return;
             }
         };

@@ -5,7 +5,7 @@ use super::error::ServerError;
 use crate::rules;
 use overlog::ir::Program;
 use overlog::node::Planned;
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 
 /// The rules that a NameNode runs.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl RuleSet {
 
     /// The built-in rules, planned once per process.
     pub(super) fn own() -> Result<RuleSet, ServerError> {
-        static CACHED: OnceLock<RuleSet> = OnceLock::new();
+        static CACHED: Mutex<Option<RuleSet>> = Mutex::new(None);
         let read = || {
             let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
             RuleSet::new(program, &rules::text())
@@ -41,9 +41,9 @@ impl RuleSet {
         if rules::are_changed() {
             return read();
         }
-        match CACHED.get() {
+        match &mut *CACHED.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(own) => Ok(own.clone()),
-            None => read().map(|own| CACHED.get_or_init(|| own).clone()),
+            none => Ok(none.insert(read()?).clone()),
         }
     }
 }

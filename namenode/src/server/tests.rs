@@ -253,7 +253,11 @@ async fn commands_and_reads_are_answered_on_a_real_network() {
     let data_dir = tempfile::tempdir().unwrap();
     let io = Io::real();
     bootstrap(&io, data_dir.path()).await;
-    let make = || Server::start_with(io.clone(), config(data_dir.path(), "127.0.0.1:0"), toy());
+    let make = || {
+        Server::start_with(io.clone(), config(data_dir.path(), "127.0.0.1:0"), || {
+            Ok(toy())
+        })
+    };
     let server = make().await.unwrap();
     let mut raw = Raw::client(&io, server.addr(), None).await;
     let Ok(Answer::Attr(attr)) = raw.create(1, "a").await else {
@@ -303,7 +307,7 @@ async fn address_in_use_is_reported() {
     let io = Io::real();
     let taken = io.listen("127.0.0.1:0").await.unwrap();
     let data = data_dir.path().join("nn");
-    let e = Server::start_with(io.clone(), config(&data, &taken.local_addr()), toy())
+    let e = Server::start_with(io.clone(), config(&data, &taken.local_addr()), || Ok(toy()))
         .await
         .unwrap_err();
     assert!(

@@ -328,7 +328,9 @@ fn busy_client_does_not_starve_others() {
         let io = Io::real();
         bootstrap(&io, data_dir.path()).await;
         let config = config(data_dir.path(), "127.0.0.1:0");
-        let server = Server::start_with(io.clone(), config, toy()).await.unwrap();
+        let server = Server::start_with(io.clone(), config, || Ok(toy()))
+            .await
+            .unwrap();
         let greedy = Raw::observer(&io, server.addr()).await;
         let (read, mut write) = greedy.stream.into_split();
         let mut read = tokio::io::BufReader::new(read);
