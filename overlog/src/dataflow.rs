@@ -25,7 +25,7 @@ use crate::engine::statistics::OperatorStatistics;
 use crate::ir::Action;
 use ports::{EffectBatch, Events, InputPorts, Outbox, OutputPort, Progress};
 use region::RegionOperator;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use tick::{Context, Meter, Plan};
 use timely::WorkerConfig;
@@ -47,6 +47,8 @@ pub(crate) struct Dataflow {
     effects: Activator,
     /// The channels whose receivers the worker would schedule in its next step.
     notifications: Rc<RefCell<Vec<usize>>>,
+    /// Known once statistics have been read.
+    graph: OnceCell<Option<graph::Dataflow>>,
 }
 
 impl Dataflow {
@@ -63,6 +65,7 @@ impl Dataflow {
             input,
             effects,
             notifications,
+            graph: OnceCell::new(),
         }
     }
 
@@ -89,10 +92,14 @@ impl Dataflow {
     }
 
     pub fn statistics(&self) -> Vec<OperatorStatistics> {
-        let (graph, context) = (self.describe(), self.context.borrow());
-        let (operators, edges) = graph.map(|d| (d.operators, d.edges)).unwrap_or_default();
-        let read = |(at, (operator, meter)): (usize, (graph::Operator, &Meter))| {
-            let inputs = edges.iter().filter(|edge| edge.target == operator.address);
+        let Some(graph) = self.graph.get_or_init(|| self.describe()) else {
+            return Vec::new();
+        };
+        let read = |(at, (operator, meter)): (usize, (&graph::Operator, &Meter))| {
+            let inputs = graph
+                .edges
+                .iter()
+                .filter(|edge| edge.target == operator.address);
             let region = at
                 .checked_sub(1)
                 .and_then(|at| self.plan.regions.all.get(at));
@@ -100,7 +107,7 @@ impl Dataflow {
             OperatorStatistics {
                 id: at + 1,
                 inputs: inputs.flat_map(|edge| edge.source.clone()).collect(),
-                name: operator.name,
+                name: operator.name.clone(),
                 events: events
                     .map(|rel| self.plan.state.program.relation(*rel).name.clone())
                     .collect(),
@@ -110,12 +117,9 @@ impl Dataflow {
                 time_ns: meter.time_ns,
             }
         };
-        operators
-            .into_iter()
-            .zip(&context.meters)
-            .enumerate()
-            .map(read)
-            .collect()
+        let meters = &self.context.borrow().meters;
+        let operators = graph.operators.iter().zip(meters);
+        operators.enumerate().map(read).collect()
     }
 }
 
