@@ -173,6 +173,28 @@ fn replicas_agree_on_log_entries_under_a_low_row_limit_however_they_evaluate_rul
     assert!(seen["runs over a limit"] > 0 && seen["changes"] > 0);
 }
 
+/// Generated code counts reads and derivations together, and the interpreter separately.
+#[test]
+fn an_entry_of_an_older_log_fails_only_if_both_counts_exceed_the_limit() {
+    let program = Arc::new(check(include_str!("../log.olg")).unwrap());
+    let mut options = Options::new(Value::addr("n"));
+    options.max_rows = 100;
+    let planned = CompiledRules::apply(Planned::new(program.clone()).unwrap(), &mut options);
+    let mut node = Node::of(&planned, options).unwrap();
+    node.limit_replicated_runs(true);
+    node.start(true, Time::default()).unwrap();
+    let event = |name, n: i64| (program.find(name).unwrap(), Row::new(&[n.into()]));
+    for (entry, applies, steps) in [(0, true, 1), (1, true, 2), (2, false, 2)] {
+        let rows = (0..40).map(|n| event("add", 40 * entry + n));
+        node.run(rows.collect(), Time::default()).unwrap();
+        let before = node.operator_statistics()[0].steps;
+        let outcome = node.run(vec![event("log", entry)], Time::default());
+        let taken = node.operator_statistics()[0].steps - before;
+        assert_eq!((outcome.is_ok(), taken), (applies, steps), "entry {entry}");
+    }
+    assert_eq!(node.rows(program.find("pairs").unwrap()).unwrap().len(), 2);
+}
+
 #[test]
 fn compiled_rules_count_the_same_firings_as_the_interpreter() {
     let seen = for_all(|program, seed| {
