@@ -91,14 +91,20 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
     if let Some(format) = args.dataflow {
         let graph = Planned::new(Arc::new(program)).and_then(|planned| planned.graph());
         let mut graph = graph.with_context(|| format!("cannot check {name}"))?;
-        if !args.all {
-            collapse_views(&mut graph);
+        let views = if args.all {
+            None
+        } else {
+            take_views(&mut graph)
+        };
+        if let DataflowFormat::Dot = format {
+            views
+                .into_iter()
+                .for_each(|label| add_box(&mut graph, label));
+            return output::line(&graph.dot());
         }
-        return output::line(&match format {
-            DataflowFormat::Text if args.files.len() > 1 => format!("{name}:\n{}", graph.text()),
-            DataflowFormat::Text => graph.text(),
-            DataflowFormat::Dot => graph.dot(),
-        });
+        let heading = (args.files.len() > 1).then(|| format!("{name}:"));
+        let parts = [heading, Some(graph.text()), views];
+        return output::line(&Vec::from_iter(parts.into_iter().flatten()).join("\n"));
     }
     if !args.order {
         return output::line(&format!("{name}: {}", summary(&program, warnings)));
@@ -121,27 +127,30 @@ fn check(file: &Path, args: &Args) -> anyhow::Result<()> {
     })
 }
 
-/// Replaces the dataflows of views by one box after the tables, if they have too many operators.
-fn collapse_views(graph: &mut Graph) {
+/// Removes the dataflows of views if they have too many operators, and returns a line that stands for them.
+fn take_views(graph: &mut Graph) -> Option<String> {
     const PAGE: usize = 50;
-    let [events, views @ ..] = graph.dataflows.as_mut_slice() else {
-        return;
-    };
-    let (tables, operators) = (
-        events.operators.len(),
-        views.iter().map(Dataflow::operator_count).sum::<usize>(),
-    );
-    if operators > PAGE {
+    let views = graph.dataflows.iter().skip(1);
+    let operators: usize = views.map(Dataflow::operator_count).sum();
+    (operators > PAGE).then(|| {
+        graph.dataflows.truncate(1);
+        format!("Kept views have {operators} more operators; --all shows them")
+    })
+}
+
+/// Adds a box after the tables.
+fn add_box(graph: &mut Graph, name: String) {
+    if let Some(events) = graph.dataflows.first_mut() {
+        let tables = events.operators.len();
         events.operators.push(Operator {
             address: vec![tables + 1],
-            name: format!("Kept views ({operators} operators; --all shows them)"),
+            name,
             children: Vec::new(),
         });
         events.edges.push(Edge {
             source: vec![tables],
             target: vec![tables + 1],
         });
-        graph.dataflows.truncate(1);
     }
 }
 

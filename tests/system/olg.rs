@@ -106,6 +106,10 @@ fn the_namenodes_dataflow_fits_on_a_page() -> Result<()> {
     ] {
         ensure!(text.contains(name), "{name}: {text}");
     }
+    let operators = text.lines().filter(|line| line.starts_with("  ")).count();
+    let total = format!("1 dataflow, {operators} operators");
+    ensure!(text.contains(&total), "{text}");
+    ensure!(text.contains(&format!("{operators} Tables <-")), "{text}");
     let all = env.boomfs(&["check", "--dataflow", "--all", rules])?.ok()?;
     ensure!(all.contains("view vote_count"), "{all}");
     Ok(())
