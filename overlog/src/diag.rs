@@ -4,236 +4,89 @@ use crate::ir::{Source, Span};
 use annotate_snippets::{Annotation, AnnotationKind, Level, Renderer, Snippet};
 use std::fmt;
 
-/// Diagnostic codes. A code never changes its meaning; docs/OVERLOG.md explains each.
-pub mod code {
-    #![allow(missing_docs)] // described in CODES
-    pub const BAD_CHAR: &str = "OLG0001";
-    pub const OPEN_STRING: &str = "OLG0002";
-    pub const BAD_ESCAPE: &str = "OLG0003";
-    pub const BAD_NUMBER: &str = "OLG0004";
-    pub const OPEN_COMMENT: &str = "OLG0005";
-    pub const BAD_BYTES: &str = "OLG0006";
-    pub const BAD_UNIT: &str = "OLG0007";
-    pub const SYNTAX: &str = "OLG0010";
-    pub const TOO_DEEP: &str = "OLG0011";
-    pub const SINGLE_EQUALS: &str = "OLG0012";
-    pub const MISPLACED_AGGREGATE: &str = "OLG0013";
-    pub const FOREIGN_CODE: &str = "OLG0014";
-    pub const NO_SOURCE: &str = "OLG0015";
-    pub const BARE_NAME: &str = "OLG0016";
-    pub const DUPLICATE: &str = "OLG0101";
-    pub const RESERVED: &str = "OLG0102";
-    pub const UNKNOWN_TYPE: &str = "OLG0103";
-    pub const BAD_KEY: &str = "OLG0104";
-    pub const DUPLICATE_COLUMN: &str = "OLG0105";
-    pub const LATTICE_COLUMNS: &str = "OLG0106";
-    pub const BAD_LOCATION: &str = "OLG0107";
-    pub const BAD_REPLICATED_BY: &str = "OLG0108";
-    pub const BAD_TIMER: &str = "OLG0109";
-    pub const BAD_WATCH: &str = "OLG0110";
-    pub const BAD_LATTICE: &str = "OLG0111";
-    pub const BAD_MODIFIERS: &str = "OLG0112";
-    pub const DUPLICATE_RULE: &str = "OLG0113";
-    pub const BAD_NAME: &str = "OLG0114";
-    pub const CIRCULAR: &str = "OLG0115";
-    pub const UNKNOWN_RELATION: &str = "OLG0201";
-    pub const UNKNOWN_COLUMN: &str = "OLG0202";
-    pub const ARITY: &str = "OLG0203";
-    pub const ARGUMENT_TWICE: &str = "OLG0204";
-    pub const UNKNOWN_FUNCTION: &str = "OLG0205";
-    pub const FUNCTION_ARITY: &str = "OLG0206";
-    pub const NO_EDGE: &str = "OLG0207";
-    pub const ARGUMENT_ORDER: &str = "OLG0208";
-    pub const NO_VALUE: &str = "OLG0209";
-    pub const UNBOUND: &str = "OLG0301";
-    pub const WILDCARD: &str = "OLG0302";
-    pub const TWO_LOCATIONS: &str = "OLG0303";
-    pub const FACT_VARIABLE: &str = "OLG0304";
-    pub const CONSTANT_FAILS: &str = "OLG0305";
-    pub const TYPE_OF_VARIABLE: &str = "OLG0401";
-    pub const TYPE_OF_OPERANDS: &str = "OLG0402";
-    pub const TYPE_OF_ARGUMENT: &str = "OLG0403";
-    pub const NOT_A_WORD: &str = "OLG0404";
-    pub const NOT_NAMED: &str = "OLG0405";
-    pub const NO_POSITIVE_EVENT: &str = "OLG0501";
-    pub const VIEW_CHANGED: &str = "OLG0502";
-    pub const TABLE_DERIVED: &str = "OLG0503";
-    pub const READ_ONLY: &str = "OLG0504";
-    pub const REMOTE_STATE: &str = "OLG0505";
-    pub const BAD_NEXT: &str = "OLG0506";
-    pub const BAD_UPDATE: &str = "OLG0507";
-    pub const NOT_REPLICATED: &str = "OLG0508";
-    pub const VIEW_READS_TICK: &str = "OLG0509";
-    pub const DELETE_AGGREGATE: &str = "OLG0510";
-    pub const NOT_A_TABLE: &str = "OLG0511";
-    pub const LAZY_READ: &str = "OLG0512";
-    pub const VIEW_CYCLE: &str = "OLG0601";
-    pub const EVENT_CYCLE: &str = "OLG0602";
-    pub const NOT_MONOTONE: &str = "OLG0603";
-    pub const QUERY: &str = "OLG0701";
-    pub const ENDLESS: &str = "OLG0901";
-    pub const VOLATILE_PROMISE: &str = "OLG0902";
-    pub const NEVER_READ: &str = "OLG0903";
-    pub const LEADING_ZERO: &str = "OLG0904";
-    pub const DOUBTFUL_VALUE: &str = "OLG0905";
+macro_rules! codes {
+    ($($name:ident = $code:literal, $description:literal;)*) => {
+        /// Diagnostic codes. A code never changes its meaning; docs/OVERLOG.md explains each.
+        pub mod code {
+            $(#[doc = $description] pub const $name: &str = $code;)*
+        }
+
+        /// Every code with a one-line description.
+        pub const CODES: &[(&str, &str)] = &[$(($code, $description)),*];
+    };
 }
 
-/// Every code with a one-line description.
-pub const CODES: &[(&str, &str)] = &[
-    (code::BAD_CHAR, "unexpected character"),
-    (code::OPEN_STRING, "unterminated string"),
-    (code::BAD_ESCAPE, "unknown escape sequence"),
-    (code::BAD_NUMBER, "malformed or out-of-range number"),
-    (code::OPEN_COMMENT, "unterminated `/*` comment"),
-    (code::BAD_BYTES, "malformed bytes literal"),
-    (code::BAD_UNIT, "invalid unit after a number"),
-    (code::SYNTAX, "syntax error"),
-    (code::TOO_DEEP, "size or nesting limit exceeded"),
-    (code::SINGLE_EQUALS, "`=` used instead of `==` or `:=`"),
-    (
-        code::MISPLACED_AGGREGATE,
-        "aggregate not allowed in this position",
-    ),
-    (code::FOREIGN_CODE, "unsupported Java import or call"),
-    (code::NO_SOURCE, "source file not found"),
-    (code::BARE_NAME, "unknown unquoted value"),
-    (code::DUPLICATE, "name declared twice"),
-    (code::RESERVED, "reserved name"),
-    (code::UNKNOWN_TYPE, "unknown type"),
-    (code::BAD_KEY, "unknown or repeated key column"),
-    (code::DUPLICATE_COLUMN, "duplicate column or field name"),
-    (
-        code::LATTICE_COLUMNS,
-        "key must consist of exactly the non-lattice columns",
-    ),
-    (
-        code::BAD_LOCATION,
-        "invalid location column or misplaced `@`",
-    ),
-    (
-        code::BAD_REPLICATED_BY,
-        "`replicated by` must name an ordinary event",
-    ),
-    (code::BAD_TIMER, "invalid timer period or option"),
-    (code::BAD_WATCH, "unknown watch flag"),
-    (code::BAD_LATTICE, "lattice column in an event or record"),
-    (code::BAD_MODIFIERS, "conflicting or inapplicable modifiers"),
-    (code::DUPLICATE_RULE, "duplicate rule name"),
-    (
-        code::BAD_NAME,
-        "invalid name for a constant, enumeration value or parameter",
-    ),
-    (code::CIRCULAR, "recursive constant or function"),
-    (code::UNKNOWN_RELATION, "unknown relation"),
-    (code::UNKNOWN_COLUMN, "unknown column or field"),
-    (code::ARITY, "wrong number of columns or fields"),
-    (code::ARGUMENT_TWICE, "column or field given twice"),
-    (code::UNKNOWN_FUNCTION, "unknown function"),
-    (
-        code::FUNCTION_ARITY,
-        "wrong number of function or aggregate arguments",
-    ),
-    (
-        code::NO_EDGE,
-        "`#insert` or `#delete` not available for this relation",
-    ),
-    (
-        code::ARGUMENT_ORDER,
-        "misplaced named or positional argument",
-    ),
-    (code::NO_VALUE, "predicate used as a value"),
-    (code::UNBOUND, "unbound variable"),
-    (
-        code::WILDCARD,
-        "wildcard or omitted column where a value is required",
-    ),
-    (code::TWO_LOCATIONS, "body has more than one location"),
-    (code::FACT_VARIABLE, "fact is incomplete or not constant"),
-    (
-        code::CONSTANT_FAILS,
-        "constant expression cannot be evaluated",
-    ),
-    (code::TYPE_OF_VARIABLE, "variable has conflicting types"),
-    (
-        code::TYPE_OF_OPERANDS,
-        "operand or argument has the wrong type",
-    ),
-    (
-        code::TYPE_OF_ARGUMENT,
-        "value has the wrong type for its column",
-    ),
-    (code::NOT_A_WORD, "value is not in the enumeration"),
-    (
-        code::NOT_NAMED,
-        "record or enumeration type cannot be inferred",
-    ),
-    (
-        code::NO_POSITIVE_EVENT,
-        "all events of a body are negated or aggregated",
-    ),
-    (
-        code::VIEW_CHANGED,
-        "view changed by an event, `delete` or `update`",
-    ),
-    (
-        code::TABLE_DERIVED,
-        "table changed by a rule without an event",
-    ),
-    (code::READ_ONLY, "rule or fact for a read-only relation"),
-    (
-        code::REMOTE_STATE,
-        "rule changes a table or view on another node",
-    ),
-    (code::BAD_NEXT, "`next` requires a local event"),
-    (code::BAD_UPDATE, "invalid `update` or `+=`"),
-    (
-        code::NOT_REPLICATED,
-        "replicated table depends on non-replicated input",
-    ),
-    (
-        code::VIEW_READS_TICK,
-        "`sys_tick` read by a rule without an event",
-    ),
-    (
-        code::DELETE_AGGREGATE,
-        "aggregate in the head of a `delete`",
-    ),
-    (code::NOT_A_TABLE, "`delete` or `update` of an event"),
-    (
-        code::LAZY_READ,
-        "lazy view used where a kept view is required",
-    ),
-    (
-        code::VIEW_CYCLE,
-        "views are recursive through negation or aggregation",
-    ),
-    (
-        code::EVENT_CYCLE,
-        "events are recursive through negation or aggregation",
-    ),
-    (
-        code::NOT_MONOTONE,
-        "non-monotone recursion through a lattice column",
-    ),
-    (
-        code::QUERY,
-        "statement not allowed in a query, or SQL syntax",
-    ),
-    (code::ENDLESS, "warning: recursion may not terminate"),
-    (
-        code::VOLATILE_PROMISE,
-        "warning: message reports state that a restart loses",
-    ),
-    (code::NEVER_READ, "warning: table is never read"),
-    (
-        code::LEADING_ZERO,
-        "warning: decimal number with a leading zero",
-    ),
-    (
-        code::DOUBTFUL_VALUE,
-        "warning: value has the wrong unit or form for its use",
-    ),
-];
+codes! {
+    BAD_CHAR = "OLG0001", "unexpected character";
+    OPEN_STRING = "OLG0002", "unterminated string";
+    BAD_ESCAPE = "OLG0003", "unknown escape sequence";
+    BAD_NUMBER = "OLG0004", "malformed or out-of-range number";
+    OPEN_COMMENT = "OLG0005", "unterminated `/*` comment";
+    BAD_BYTES = "OLG0006", "malformed bytes literal";
+    BAD_UNIT = "OLG0007", "invalid unit after a number";
+    SYNTAX = "OLG0010", "syntax error";
+    TOO_DEEP = "OLG0011", "size or nesting limit exceeded";
+    SINGLE_EQUALS = "OLG0012", "`=` used instead of `==` or `:=`";
+    MISPLACED_AGGREGATE = "OLG0013", "aggregate not allowed in this position";
+    FOREIGN_CODE = "OLG0014", "unsupported Java import or call";
+    NO_SOURCE = "OLG0015", "source file not found";
+    BARE_NAME = "OLG0016", "unknown unquoted value";
+    DUPLICATE = "OLG0101", "name declared twice";
+    RESERVED = "OLG0102", "reserved name";
+    UNKNOWN_TYPE = "OLG0103", "unknown type";
+    BAD_KEY = "OLG0104", "unknown or repeated key column";
+    DUPLICATE_COLUMN = "OLG0105", "duplicate column or field name";
+    LATTICE_COLUMNS = "OLG0106", "key must consist of exactly the non-lattice columns";
+    BAD_LOCATION = "OLG0107", "invalid location column or misplaced `@`";
+    BAD_REPLICATED_BY = "OLG0108", "`replicated by` must name an ordinary event";
+    BAD_TIMER = "OLG0109", "invalid timer period or option";
+    BAD_WATCH = "OLG0110", "unknown watch flag";
+    BAD_LATTICE = "OLG0111", "lattice column in an event or record";
+    BAD_MODIFIERS = "OLG0112", "conflicting or inapplicable modifiers";
+    DUPLICATE_RULE = "OLG0113", "duplicate rule name";
+    BAD_NAME = "OLG0114", "invalid name for a constant, enumeration value or parameter";
+    CIRCULAR = "OLG0115", "recursive constant or function";
+    UNKNOWN_RELATION = "OLG0201", "unknown relation";
+    UNKNOWN_COLUMN = "OLG0202", "unknown column or field";
+    ARITY = "OLG0203", "wrong number of columns or fields";
+    ARGUMENT_TWICE = "OLG0204", "column or field given twice";
+    UNKNOWN_FUNCTION = "OLG0205", "unknown function";
+    FUNCTION_ARITY = "OLG0206", "wrong number of function or aggregate arguments";
+    NO_EDGE = "OLG0207", "`#insert` or `#delete` not available for this relation";
+    ARGUMENT_ORDER = "OLG0208", "misplaced named or positional argument";
+    NO_VALUE = "OLG0209", "predicate used as a value";
+    UNBOUND = "OLG0301", "unbound variable";
+    WILDCARD = "OLG0302", "wildcard or omitted column where a value is required";
+    TWO_LOCATIONS = "OLG0303", "body has more than one location";
+    FACT_VARIABLE = "OLG0304", "fact is incomplete or not constant";
+    CONSTANT_FAILS = "OLG0305", "constant expression cannot be evaluated";
+    TYPE_OF_VARIABLE = "OLG0401", "variable has conflicting types";
+    TYPE_OF_OPERANDS = "OLG0402", "operand or argument has the wrong type";
+    TYPE_OF_ARGUMENT = "OLG0403", "value has the wrong type for its column";
+    NOT_A_WORD = "OLG0404", "value is not in the enumeration";
+    NOT_NAMED = "OLG0405", "record or enumeration type cannot be inferred";
+    NO_POSITIVE_EVENT = "OLG0501", "all events of a body are negated or aggregated";
+    VIEW_CHANGED = "OLG0502", "view changed by an event, `delete` or `update`";
+    TABLE_DERIVED = "OLG0503", "table changed by a rule without an event";
+    READ_ONLY = "OLG0504", "rule or fact for a read-only relation";
+    REMOTE_STATE = "OLG0505", "rule changes a table or view on another node";
+    BAD_NEXT = "OLG0506", "`next` requires a local event";
+    BAD_UPDATE = "OLG0507", "invalid `update` or `+=`";
+    NOT_REPLICATED = "OLG0508", "replicated table depends on non-replicated input";
+    VIEW_READS_TICK = "OLG0509", "`sys_tick` read by a rule without an event";
+    DELETE_AGGREGATE = "OLG0510", "aggregate in the head of a `delete`";
+    NOT_A_TABLE = "OLG0511", "`delete` or `update` of an event";
+    LAZY_READ = "OLG0512", "lazy view used where a kept view is required";
+    VIEW_CYCLE = "OLG0601", "views are recursive through negation or aggregation";
+    EVENT_CYCLE = "OLG0602", "events are recursive through negation or aggregation";
+    NOT_MONOTONE = "OLG0603", "non-monotone recursion through a lattice column";
+    QUERY = "OLG0701", "statement not allowed in a query, or SQL syntax";
+    ENDLESS = "OLG0901", "warning: recursion may not terminate";
+    VOLATILE_PROMISE = "OLG0902", "warning: message reports state that a restart loses";
+    NEVER_READ = "OLG0903", "warning: table is never read";
+    LEADING_ZERO = "OLG0904", "warning: decimal number with a leading zero";
+    DOUBTFUL_VALUE = "OLG0905", "warning: value has the wrong unit or form for its use";
+}
 
 /// Whether compilation fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
