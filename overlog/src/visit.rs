@@ -1,4 +1,4 @@
-//! Traversals of the variables and atoms of rules, for code that rewrites them.
+//! Traversals of the variables and atoms of rules, for code that analyzes or rewrites them.
 
 use crate::ir::{Arg, Atom, Expr, HeadArg, Term, Type, Var, VarId, expr_vars};
 use std::collections::BTreeSet;
@@ -35,6 +35,47 @@ pub fn atoms(body: &[Term]) -> impl Iterator<Item = &Atom> {
         Term::Atom(atom) => Some(atom),
         _ => None,
     })
+}
+
+/// Adds the variables that a term reads or binds. For an aggregate, these are its result and its outer variables.
+pub(crate) fn term_vars(term: &Term, vars: &mut Vars) {
+    match term {
+        Term::Atom(atom) | Term::Not(atom) => vars.extend(atom_vars(atom)),
+        Term::Test(e) => expr_vars(e, vars),
+        Term::Assign(var, e) => {
+            vars.insert(*var);
+            expr_vars(e, vars);
+        }
+        Term::Unnest { pos, item, list } => {
+            vars.extend(pos.iter().chain([item]));
+            expr_vars(list, vars);
+        }
+        Term::Agg { var, outer, .. } => vars.extend(outer.iter().chain([var])),
+    }
+}
+
+/// Whether an argument has a value once these variables are bound.
+pub(crate) fn is_known(arg: &Arg, bound: &Vars) -> bool {
+    match arg {
+        Arg::Var(v) => bound.contains(v),
+        Arg::Const(_) => true,
+        Arg::Any => false,
+    }
+}
+
+/// Whether an expression can be evaluated once these variables are bound.
+pub(crate) fn is_ready(e: &Expr, bound: &Vars) -> bool {
+    vars_of(e).is_subset(bound)
+}
+
+/// Whether a term can be evaluated once these variables are bound.
+pub(crate) fn can_run(term: &Term, bound: &Vars) -> bool {
+    match term {
+        Term::Atom(_) => true,
+        Term::Not(atom) => atom_vars(atom).all(|v| bound.contains(&v)),
+        Term::Test(e) | Term::Assign(_, e) | Term::Unnest { list: e, .. } => is_ready(e, bound),
+        Term::Agg { outer, .. } => outer.iter().all(|v| bound.contains(v)),
+    }
 }
 
 /// The direct subexpressions.

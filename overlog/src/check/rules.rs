@@ -10,7 +10,9 @@ use crate::ir::{
     Action, Aggregate, Arg, Atom, Expr, Fact, Head, HeadArg, Lattice, RelId, RelKind, Rule, Span,
     Term, Type, Var, VarId, expr_vars,
 };
+use crate::plan::order::binds;
 use crate::value::Value;
+use crate::visit::{can_run, term_vars};
 use std::collections::BTreeSet;
 
 pub(super) const VIOLATION: RelId = RelId(4);
@@ -460,38 +462,15 @@ fn bind(body: &[Term], bound: &mut BTreeSet<VarId>) {
     loop {
         let before = pending.len();
         pending.retain(|term| {
-            let ready = |e: &Expr| {
-                let mut used = BTreeSet::new();
-                expr_vars(e, &mut used);
-                used.is_subset(bound)
-            };
-            match term {
-                Term::Atom(atom) => bound.extend(atom.args.iter().filter_map(arg_var)),
-                Term::Assign(var, e) if ready(e) => {
-                    bound.insert(*var);
-                }
-                Term::Unnest { pos, item, list } if ready(list) => {
-                    bound.insert(*item);
-                    bound.extend(pos);
-                }
-                Term::Agg { var, outer, .. } if outer.iter().all(|v| bound.contains(v)) => {
-                    bound.insert(*var);
-                }
-                Term::Not(_) | Term::Test(_) => {}
-                _ => return true,
+            let runs = can_run(term, bound);
+            if runs {
+                binds(term, bound);
             }
-            false
+            !runs
         });
         if pending.len() == before || pending.is_empty() {
             return;
         }
-    }
-}
-
-fn arg_var(arg: &Arg) -> Option<VarId> {
-    match arg {
-        Arg::Var(v) => Some(*v),
-        _ => None,
     }
 }
 
@@ -500,27 +479,6 @@ fn lower_arg(arg: &RArg) -> Arg {
         RArg::Var(v) => Arg::Var(*v),
         RArg::Const(value) => Arg::Const(value.clone()),
         RArg::Any => Arg::Any,
-    }
-}
-
-/// Collects a term's variables. For an aggregate, these are its result and its outer variables.
-pub(super) fn term_vars(term: &Term, out: &mut BTreeSet<VarId>) {
-    match term {
-        Term::Atom(atom) | Term::Not(atom) => out.extend(atom.args.iter().filter_map(arg_var)),
-        Term::Test(e) => expr_vars(e, out),
-        Term::Assign(v, e) => {
-            out.insert(*v);
-            expr_vars(e, out);
-        }
-        Term::Unnest { pos, item, list } => {
-            out.extend(pos);
-            out.insert(*item);
-            expr_vars(list, out);
-        }
-        Term::Agg { var, outer, .. } => {
-            out.insert(*var);
-            out.extend(outer);
-        }
     }
 }
 

@@ -4,7 +4,6 @@
 //! cannot close a cycle.
 
 use super::Checker;
-use super::rules::term_vars;
 use crate::diag::{Diagnostic, code};
 use crate::functions::Function;
 use crate::ir::{
@@ -12,6 +11,7 @@ use crate::ir::{
     expr_vars,
 };
 use crate::plan::graph::{self, Strata};
+use crate::visit::term_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A rule's head depends on a relation.

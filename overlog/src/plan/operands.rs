@@ -2,6 +2,7 @@
 
 use crate::ir::{Arg, Atom, VarId};
 use crate::packed;
+use crate::visit::is_known;
 use std::collections::BTreeSet;
 
 /// A value that is known when a step runs.
@@ -81,11 +82,7 @@ pub fn bound_columns(atom: &Atom, bound: &BTreeSet<VarId>) -> BTreeSet<usize> {
     atom.args
         .iter()
         .enumerate()
-        .filter(|(_, a)| match a {
-            Arg::Var(v) => bound.contains(v),
-            Arg::Const(_) => true,
-            Arg::Any => false,
-        })
+        .filter(|(_, arg)| is_known(arg, bound))
         .map(|(c, _)| c)
         .collect()
 }

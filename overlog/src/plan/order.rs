@@ -3,6 +3,7 @@
 use crate::ir::{Arg, Atom, BinaryOp, Expr, Program, RelKind, Term, VarId};
 use crate::plan::Indexes;
 use crate::plan::operands::{Operand, Range, bound_columns, operand};
+use crate::visit::{atom_vars, can_run, is_ready};
 use std::collections::BTreeSet;
 
 pub use crate::ir::expr_vars;
@@ -19,12 +20,6 @@ pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &
             _ => None,
         })
         .collect()
-}
-
-fn ready(e: &Expr, bound: &BTreeSet<VarId>) -> bool {
-    let mut vars = BTreeSet::new();
-    expr_vars(e, &mut vars);
-    vars.is_subset(bound)
 }
 
 /// Orders terms greedily by cost. Fails if a term's inputs can never be bound.
@@ -59,12 +54,12 @@ fn gets_key_from_list(
         relation.keys.iter().all(|key| known.contains(key))
     };
     let completes_key = |unnest: &&Term| match unnest {
-        Term::Unnest { list, item, .. } if ready(list, bound) && !bound.contains(item) => {
+        Term::Unnest { list, item, .. } if is_ready(list, bound) && !bound.contains(item) => {
             let mut bound = bound.clone();
             binds(unnest, &mut bound);
             // A pattern assigns the parts of the element.
             for term in terms {
-                if matches!(term, Term::Assign(_, e) if ready(e, &bound)) {
+                if matches!(term, Term::Assign(_, e) if is_ready(e, &bound)) {
                     binds(term, &mut bound);
                 }
             }
@@ -122,10 +117,7 @@ fn order_by<'a>(
 /// Adds the variables that a term binds.
 pub fn binds(term: &Term, bound: &mut BTreeSet<VarId>) {
     match term {
-        Term::Atom(a) => bound.extend(a.args.iter().filter_map(|x| match x {
-            Arg::Var(v) => Some(*v),
-            _ => None,
-        })),
+        Term::Atom(a) => bound.extend(atom_vars(a)),
         Term::Assign(v, _) => {
             bound.insert(*v);
         }
@@ -142,27 +134,15 @@ pub fn binds(term: &Term, bound: &mut BTreeSet<VarId>) {
 
 /// A term's cost, or `None` if its inputs are not bound yet.
 fn cost(program: &Program, indexes: &Indexes, term: &Term, bound: &BTreeSet<VarId>) -> Option<u32> {
-    match term {
-        Term::Test(e) => ready(e, bound).then_some(0),
-        Term::Assign(_, e) => ready(e, bound).then_some(1),
-        Term::Not(a) => a
-            .args
-            .iter()
-            .all(|x| match x {
-                Arg::Var(v) => bound.contains(v),
-                _ => true,
-            })
-            .then(|| {
-                if program.relation(a.rel).is_event() {
-                    2
-                } else {
-                    6
-                }
-            }),
-        Term::Unnest { list, .. } => ready(list, bound).then_some(UNNEST),
-        Term::Agg { outer, .. } => outer.iter().all(|v| bound.contains(v)).then_some(60),
-        Term::Atom(a) => Some(atom_cost(program, indexes, a, bound)),
-    }
+    can_run(term, bound).then(|| match term {
+        Term::Test(_) => 0,
+        Term::Assign(..) => 1,
+        Term::Not(a) if program.relation(a.rel).is_event() => 2,
+        Term::Not(_) => 6,
+        Term::Unnest { .. } => UNNEST,
+        Term::Agg { .. } => 60,
+        Term::Atom(a) => atom_cost(program, indexes, a, bound),
+    })
 }
 
 fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet<VarId>) -> u32 {

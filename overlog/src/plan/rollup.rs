@@ -12,10 +12,11 @@
 
 use crate::ir::{
     Action, AggOp, Arg, Atom, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
-    VarId, expr_vars,
+    VarId,
 };
 use crate::plan::graph::reads;
 use crate::plan::lag::{is_infallible_term, magnitude};
+use crate::visit::{term_vars, vars_of};
 use std::collections::BTreeSet;
 
 /// A table that gives each node one parent.
@@ -85,7 +86,9 @@ fn sums_by(program: &Program, rule: &Rule, terms: &[Term], top: VarId) -> bool {
     let is_total = |arg: &&HeadArg| match arg {
         HeadArg::Agg(agg) => match (agg.op, agg.args.as_slice()) {
             (AggOp::CountAll, _) => true,
-            (AggOp::Sum, [e]) => !uses(e, top) && magnitude(program, rule, terms, e).is_some(),
+            (AggOp::Sum, [e]) => {
+                !vars_of(e).contains(&top) && magnitude(program, rule, terms, e).is_some()
+            }
             _ => false,
         },
         _ => false,
@@ -176,20 +179,8 @@ fn is_var(arg: &Arg, var: VarId) -> bool {
     matches!(arg, Arg::Var(v) if *v == var)
 }
 
-fn uses(e: &Expr, var: VarId) -> bool {
-    let mut vars = BTreeSet::new();
-    expr_vars(e, &mut vars);
-    vars.contains(&var)
-}
-
 fn mentions(term: &Term, wanted: VarId) -> bool {
-    match term {
-        Term::Atom(atom) | Term::Not(atom) => atom.args.iter().any(|arg| is_var(arg, wanted)),
-        Term::Test(e) => uses(e, wanted),
-        Term::Assign(var, e) => *var == wanted || uses(e, wanted),
-        Term::Unnest { pos, item, list } => {
-            *pos == Some(wanted) || *item == wanted || uses(list, wanted)
-        }
-        Term::Agg { var, outer, .. } => *var == wanted || outer.contains(&wanted),
-    }
+    let mut vars = BTreeSet::new();
+    term_vars(term, &mut vars);
+    vars.contains(&wanted)
 }

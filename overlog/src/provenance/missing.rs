@@ -7,8 +7,8 @@ use super::body::{Body, Goal};
 use super::invert::match_head;
 use super::{Explainer, Line, text};
 use crate::expr::{Env, eval};
-use crate::ir::{Arg, Atom, BinaryOp, Expr, HeadArg, Rule, Term, VarId};
-use crate::plan::order::expr_vars;
+use crate::ir::{BinaryOp, Expr, HeadArg, Rule, Term, VarId};
+use crate::visit::{Vars, atom_vars, can_run};
 use std::collections::BTreeSet;
 
 impl<'a> Explainer<'a> {
@@ -156,26 +156,19 @@ impl<'a> Explainer<'a> {
 
     /// Picks a term whose inputs are known, or else the atom that the known values restrict most. Ties go by source order.
     fn next_term(&self, terms: &[Term], body: &Body<'a>) -> Option<usize> {
-        let known = |var: &VarId| body.get(*var).is_some();
+        let vars = (0..).map(VarId).take(body.values.len());
+        let known = Vars::from_iter(vars.filter(|var| body.get(*var).is_some()));
         let rank = |term: &Term| {
-            let mut inputs = BTreeSet::new();
-            match term {
-                Term::Atom(atom) => {
-                    let goal = body.goal(atom);
-                    let restrictions = [
-                        self.has_key(&goal),
-                        matches!(goal.columns.first(), Some(Some(_))),
-                        variables(atom).any(|var| known(&var)),
-                    ];
-                    return Some(restrictions.iter().take_while(|holds| !**holds).count());
-                }
-                Term::Not(atom) => inputs.extend(variables(atom)),
-                Term::Test(expr) | Term::Assign(_, expr) | Term::Unnest { list: expr, .. } => {
-                    expr_vars(expr, &mut inputs)
-                }
-                Term::Agg { outer, .. } => inputs.extend(outer),
-            }
-            inputs.iter().all(known).then_some(0)
+            let Term::Atom(atom) = term else {
+                return can_run(term, &known).then_some(0);
+            };
+            let goal = body.goal(atom);
+            let restrictions = [
+                self.has_key(&goal),
+                matches!(goal.columns.first(), Some(Some(_))),
+                atom_vars(atom).any(|var| known.contains(&var)),
+            ];
+            Some(restrictions.iter().take_while(|holds| !**holds).count())
         };
         let ranks = terms
             .iter()
@@ -195,7 +188,7 @@ impl<'a> Explainer<'a> {
             Term::Atom(atom) => {
                 let mut seen = BTreeSet::new();
                 // A goal cannot say that two unknown columns are equal.
-                if variables(atom).all(|var| nearest.get(var).is_some() || seen.insert(var)) {
+                if atom_vars(atom).all(|var| nearest.get(var).is_some() || seen.insert(var)) {
                     return self.explain_missing(depth, &nearest.goal(atom)).await;
                 }
                 self.push(depth, line);
@@ -226,11 +219,4 @@ impl<'a> Explainer<'a> {
         }
         Ok(())
     }
-}
-
-fn variables(atom: &Atom) -> impl Iterator<Item = VarId> {
-    atom.args.iter().filter_map(|arg| match arg {
-        Arg::Var(var) => Some(*var),
-        _ => None,
-    })
 }

@@ -1,12 +1,11 @@
 //! Rules in the form that the query planner works on, and traversals of their variables.
 
 use crate::ir::{Aggregate, Arg, Atom, Expr, HeadArg, RelId, Term, VarId};
-use crate::plan::order::expr_vars;
 use crate::prepared::QUERY_RULE;
 use crate::visit::{visit_atoms, visit_head, visit_terms};
 use std::rc::Rc;
 
-pub(super) use crate::visit::{Vars, atom_vars, atoms, operands};
+pub(super) use crate::visit::{Vars, atom_vars, atoms, can_run, is_known, is_ready, operands};
 
 /// A rule of a query or a view.
 #[derive(Clone)]
@@ -92,30 +91,6 @@ pub(super) fn column_of(atom: &Atom, var: VarId) -> Option<usize> {
     atom.args
         .iter()
         .position(|arg| matches!(arg, Arg::Var(v) if *v == var))
-}
-
-pub(super) fn is_known(arg: &Arg, bound: &Vars) -> bool {
-    match arg {
-        Arg::Var(v) => bound.contains(v),
-        Arg::Const(_) => true,
-        Arg::Any => false,
-    }
-}
-
-pub(super) fn is_ready(e: &Expr, bound: &Vars) -> bool {
-    let mut vars = Vars::new();
-    expr_vars(e, &mut vars);
-    vars.is_subset(bound)
-}
-
-/// Whether a term can be evaluated once these variables are bound.
-pub(super) fn can_run(term: &Term, bound: &Vars) -> bool {
-    match term {
-        Term::Atom(_) => true,
-        Term::Not(atom) => atom_vars(atom).all(|v| bound.contains(&v)),
-        Term::Test(e) | Term::Assign(_, e) | Term::Unnest { list: e, .. } => is_ready(e, bound),
-        Term::Agg { outer, .. } => outer.iter().all(|v| bound.contains(v)),
-    }
 }
 
 /// The variables whose values can be read off the values of some expressions.

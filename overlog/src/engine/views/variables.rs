@@ -2,11 +2,10 @@
 
 use super::pattern::Pattern;
 use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Rule, Term, Type, VarId};
-use crate::plan::order::{binds, expr_vars};
+use crate::plan::order::expr_vars;
 use crate::plan::unchecked;
-use std::collections::BTreeSet;
 
-pub(super) type Vars = BTreeSet<VarId>;
+pub(super) use crate::visit::{Vars, term_vars};
 
 /// An additional variable, which carries an error message through the rest of a body.
 pub(super) fn error_var(rule: &Rule) -> VarId {
@@ -16,20 +15,6 @@ pub(super) fn error_var(rule: &Rule) -> VarId {
 /// The number of variables, including [`error_var`].
 pub(super) fn width(rule: &Rule) -> usize {
     rule.vars.len() + 1
-}
-
-/// Adds the variables that a term reads or binds.
-pub(super) fn term_vars(term: &Term, vars: &mut Vars) {
-    binds(term, vars);
-    match term {
-        Term::Atom(_) => {}
-        Term::Not(atom) => vars.extend(atom.args.iter().filter_map(|arg| match arg {
-            Arg::Var(v) => Some(*v),
-            _ => None,
-        })),
-        Term::Test(e) | Term::Assign(_, e) | Term::Unnest { list: e, .. } => expr_vars(e, vars),
-        Term::Agg { outer, .. } => vars.extend(outer),
-    }
 }
 
 pub(super) fn head_vars(rule: &Rule) -> Vars {
