@@ -3,8 +3,9 @@
 use crate::api::RunError;
 use crate::ir::{
     Action, AggOp, Aggregate, Arg, Atom, Expr, HeadArg, Program, RelId, RelKind, Rule, RuleId,
-    Term, Type, VarId,
+    Term, VarId,
 };
+use crate::visit::is_bound_as;
 use operands::bind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -254,7 +255,7 @@ impl Planner<'_> {
             unchecked: unchecked(self.program, rule),
             tables_behind_views: lag::must_be_seen(self.program, self.late, &rule.body),
             slots: slots(rule),
-            grouped: rule.head.args.iter().any(|a| matches!(a, HeadArg::Agg(_))),
+            grouped: rule.head.is_grouped(),
         })
     }
 
@@ -468,21 +469,11 @@ fn by_key(program: &Program, rule: &Rule) -> bool {
 
 /// Columns of the head that take a variable which some atom binds from a column of the same type.
 pub(crate) fn unchecked(program: &Program, rule: &Rule) -> Vec<bool> {
-    let bound_as = |var: &VarId, ty: Type| {
-        rule.body.iter().any(|term| match term {
-            Term::Atom(atom) => {
-                let columns = &program.relation(atom.rel).columns;
-                let mut pairs = atom.args.iter().zip(columns);
-                pairs.any(|(arg, c)| matches!(arg, Arg::Var(v) if v == var) && c.ty == ty)
-            }
-            _ => false,
-        })
-    };
     let columns = &program.relation(rule.head.rel).columns;
     let pairs = rule.head.args.iter().zip(columns);
     pairs
         .map(|(arg, column)| match arg {
-            HeadArg::Expr(Expr::Var(var)) => bound_as(var, column.ty),
+            HeadArg::Expr(Expr::Var(var)) => is_bound_as(program, &rule.body, *var, column.ty),
             _ => false,
         })
         .collect()

@@ -1,6 +1,6 @@
 //! Traversals of the variables and atoms of rules, for code that analyzes or rewrites them.
 
-use crate::ir::{Arg, Atom, Expr, HeadArg, Term, Type, Var, VarId, expr_vars};
+use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Term, Type, Var, VarId, expr_vars};
 use std::collections::BTreeSet;
 
 /// A set of a rule's variables.
@@ -78,6 +78,13 @@ pub(crate) fn can_run(term: &Term, bound: &Vars) -> bool {
     }
 }
 
+/// Whether a positive atom of a body binds a variable from a column of this type.
+pub(crate) fn is_bound_as(program: &Program, body: &[Term], var: VarId, ty: Type) -> bool {
+    let columns = |atom: &Atom| &program.relation(atom.rel).columns;
+    let mut pairs = atoms(body).flat_map(|atom| atom.args.iter().zip(columns(atom)));
+    pairs.any(|(arg, column)| matches!(arg, Arg::Var(v) if *v == var) && column.ty == ty)
+}
+
 /// The direct subexpressions.
 pub fn operands(e: &mut Expr) -> Vec<&mut Expr> {
     match e {
@@ -86,6 +93,15 @@ pub fn operands(e: &mut Expr) -> Vec<&mut Expr> {
         Expr::Binary(_, a, b) | Expr::Index(a, b) => vec![a, b],
         Expr::Cond(a, b, c) => vec![a, b, c],
         Expr::List(items) | Expr::Call(_, items) => items.iter_mut().collect(),
+    }
+}
+
+/// Replaces the variables for which `value` returns an expression.
+#[cfg(feature = "engine")]
+pub(crate) fn substitute(e: &mut Expr, value: &dyn Fn(VarId) -> Option<Expr>) {
+    match e {
+        Expr::Var(var) => *e = value(*var).unwrap_or(Expr::Var(*var)),
+        _ => operands(e).into_iter().for_each(|e| substitute(e, value)),
     }
 }
 

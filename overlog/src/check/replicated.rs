@@ -4,7 +4,8 @@
 use super::Checker;
 use super::kept::reads;
 use crate::diag::{Diagnostic, code};
-use crate::ir::{Action, RelId, RelKind, Rule, TableClass, Term};
+use crate::ir::{Action, RelId, RelKind, Rule, TableClass};
+use crate::visit::atoms;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For each non-replicated relation, the reason to report.
@@ -122,13 +123,9 @@ impl Checker<'_> {
     }
 
     fn why_impure(&self, rule: &Rule, impure: &Reasons) -> Option<String> {
-        let event = |term: &&Term| matches!(term, Term::Atom(a) if self.relation(a.rel).is_event());
+        let positive = atoms(&rule.body).map(|atom| atom.rel);
         // Report events first, because they are the more likely mistake.
-        let events = rule
-            .body
-            .iter()
-            .filter(event)
-            .flat_map(|t| reads(std::slice::from_ref(t)));
+        let events = positive.filter(|rel| self.relation(*rel).is_event());
         let found = events
             .chain(reads(&rule.body))
             .find_map(|rel| impure.get(&rel).map(|why| (rel, why)))?;

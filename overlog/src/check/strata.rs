@@ -8,10 +8,9 @@ use crate::diag::{Diagnostic, code};
 use crate::functions::Function;
 use crate::ir::{
     Action, Arg, BinaryOp, Expr, HeadArg, Lattice, RelId, RelKind, Rule, Term, UnaryOp, VarId,
-    expr_vars,
 };
 use crate::plan::graph::{self, Strata};
-use crate::visit::term_vars;
+use crate::visit::{atom_vars, atoms, term_vars, vars_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A rule's head depends on a relation.
@@ -37,8 +36,7 @@ impl Checker<'_> {
             .enumerate()
             .filter(|(_, r)| r.head.action == action)
         {
-            let aggregates = rule.head.args.iter().any(|a| matches!(a, HeadArg::Agg(_)));
-            self.edges(at, rule, &rule.body, aggregates, &mut edges);
+            self.edges(at, rule, &rule.body, rule.head.is_grouped(), &mut edges);
         }
         let components = components(&edges);
         let same = |e: &Edge| {
@@ -165,8 +163,7 @@ impl Checker<'_> {
         let mut grows: BTreeMap<VarId, Lattice> = BTreeMap::new();
         let mut fixed: BTreeSet<VarId> = BTreeSet::new();
         let mut clash = false;
-        for term in &rule.body {
-            let Term::Atom(atom) = term else { continue };
+        for atom in atoms(&rule.body) {
             let relation = self.relation(atom.rel);
             for (arg, column) in atom.args.iter().zip(&relation.columns) {
                 match (arg, column.lattice.filter(|_| recursive(atom.rel))) {
@@ -221,11 +218,7 @@ impl Checker<'_> {
 
     /// Whether a term could stop holding when a lattice value improves.
     fn breaks(&self, term: &Term, grows: &BTreeMap<VarId, Lattice>) -> bool {
-        let touches = |e: &Expr| {
-            let mut used = BTreeSet::new();
-            expr_vars(e, &mut used);
-            used.iter().any(|v| grows.contains_key(v))
-        };
+        let touches = |e: &Expr| vars_of(e).iter().any(|v| grows.contains_key(v));
         match term {
             Term::Test(Expr::Binary(op, x, y)) if touches(x) != touches(y) => {
                 let (e, up) = match op {
@@ -279,9 +272,7 @@ enum Growth {
 
 /// How an expression changes as lattice values improve. `None` is equivalent to `Fixed`.
 fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) -> Option<Growth> {
-    let mut used = BTreeSet::new();
-    expr_vars(e, &mut used);
-    if !used.iter().any(|v| grows.contains_key(v)) {
+    if !vars_of(e).iter().any(|v| grows.contains_key(v)) {
         return Some(Growth::Fixed);
     }
     let both =
@@ -326,26 +317,14 @@ fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bo
     if lattice {
         return false;
     }
-    let mut tainted: BTreeSet<VarId> = BTreeSet::new();
-    for term in &rule.body {
-        if let Term::Atom(atom) = term
-            && recursive(atom.rel)
-        {
-            tainted.extend(
-                atom.args
-                    .iter()
-                    .filter_map(|a| if let Arg::Var(v) = a { Some(*v) } else { None }),
-            );
-        }
-    }
+    let own = atoms(&rule.body).filter(|atom| recursive(atom.rel));
+    let tainted: BTreeSet<VarId> = own.flat_map(atom_vars).collect();
     let mut computed: BTreeSet<VarId> = BTreeSet::new();
     for _ in &rule.body {
         for term in &rule.body {
             let Term::Assign(v, e) = term else { continue };
-            let mut used = BTreeSet::new();
-            expr_vars(e, &mut used);
             let copy = matches!(e, Expr::Var(_));
-            let from_recursion = used
+            let from_recursion = vars_of(e)
                 .iter()
                 .any(|u| tainted.contains(u) && !copy || computed.contains(u));
             if from_recursion && !tainted.contains(v) {
@@ -353,12 +332,8 @@ fn computes(rule: &Rule, lattice: bool, recursive: &dyn Fn(RelId) -> bool) -> bo
             }
         }
     }
-    let uses_recursion = |e: &Expr| {
-        let mut used = BTreeSet::new();
-        expr_vars(e, &mut used);
-        used.iter()
-            .any(|v| tainted.contains(v) || computed.contains(v))
-    };
+    let is_derived = |v: &VarId| tainted.contains(v) || computed.contains(v);
+    let uses_recursion = |e: &Expr| vars_of(e).iter().any(is_derived);
     let bounds = |term: &Term| matches!(term, Term::Test(e) if uses_recursion(e));
     // Assume that any test on such a value bounds it.
     if rule.body.iter().any(bounds) {

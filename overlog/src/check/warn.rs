@@ -3,8 +3,9 @@
 use super::Checker;
 use super::kept::reads;
 use crate::diag::{Diagnostic, code};
-use crate::ir::{Action, Arg, HeadArg, RelId, RelKind, Rule, TableClass, Term, expr_vars};
+use crate::ir::{Action, HeadArg, RelId, RelKind, Rule, TableClass, expr_vars};
 use crate::lexer::leading_zeros;
+use crate::visit::{atom_vars, atoms};
 use std::collections::BTreeSet;
 
 impl Checker<'_> {
@@ -46,32 +47,22 @@ impl Checker<'_> {
     /// a crash has erased it.
     fn warn_promise(&mut self, rule: &Rule, rules: &[Rule]) {
         let events = |r: &Rule| -> BTreeSet<RelId> {
-            let positive = r.body.iter().filter_map(|t| {
-                if let Term::Atom(a) = t {
-                    Some(a.rel)
-                } else {
-                    None
-                }
-            });
+            let positive = atoms(&r.body).map(|atom| atom.rel);
             positive
                 .filter(|rel| self.relation(*rel).is_event())
                 .collect()
         };
         let own = events(rule);
-        let mut diagnostics_of = BTreeSet::new();
+        let mut sent = BTreeSet::new();
         for arg in &rule.head.args {
             if let HeadArg::Expr(e) = arg {
-                expr_vars(e, &mut diagnostics_of);
+                expr_vars(e, &mut sent);
             }
         }
-        for term in &rule.body {
-            let Term::Atom(atom) = term else { continue };
+        for atom in atoms(&rule.body) {
             let table = self.relation(atom.rel);
             let volatile = table.kind == RelKind::Table(TableClass::Volatile);
-            let told = atom
-                .args
-                .iter()
-                .any(|a| matches!(a, Arg::Var(v) if diagnostics_of.contains(v)));
+            let told = atom_vars(atom).any(|v| sent.contains(&v));
             let changed = |r: &Rule| {
                 r.head.rel == atom.rel
                     && matches!(r.head.action, Action::Insert | Action::Update)

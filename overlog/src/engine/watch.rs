@@ -1,8 +1,9 @@
 //! Adds a query to a program as a kept view. Released API that the engine does not use.
 
 use crate::functions::Function;
-use crate::ir::{Action, Atom, Column, Program, RelId, RelKind, Relation, Rule, Term, Type};
+use crate::ir::{Action, Program, RelId, RelKind, Relation, Rule};
 use crate::plan::graph::{self, reads_through};
+use crate::visit::visit_atoms;
 use std::collections::BTreeMap;
 
 /// Copies the program and adds the query as a kept view, along with kept copies of the on-demand views it reads.
@@ -24,7 +25,7 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
             kept: true,
             invariant: false,
         };
-        let id = push(&mut extended, copy);
+        let id = extended.add_relation(copy);
         renamed.insert(*rel, id);
         made.push(id);
     }
@@ -33,38 +34,15 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
             extended.rules.push(rename(rule, &renamed));
         }
     }
-    let facts: Vec<_> = program
-        .facts
-        .iter()
-        .filter(|f| lazy.contains(&f.rel))
-        .cloned()
-        .collect();
-    for mut fact in facts {
+    for mut fact in program.facts.iter().cloned() {
         if let Some(id) = renamed.get(&fact.rel) {
             fact.rel = *id;
             extended.facts.push(fact);
         }
     }
-    let columns = (0..rule.head.args.len())
-        .map(|i| Column {
-            name: format!("c{i}"),
-            ty: Type::Any,
-            lattice: None,
-        })
-        .collect::<Vec<_>>();
-    let answer = Relation {
-        name: format!("$watch_{}", extended.relations.len()),
-        kind: RelKind::View {
-            kept: true,
-            invariant: false,
-        },
-        keys: (0..columns.len()).collect(),
-        columns,
-        location: None,
-        eager: false,
-        span: rule.span.clone(),
-    };
-    let id = push(&mut extended, answer);
+    let name = format!("$watch_{}", extended.relations.len());
+    let answer = Relation::untyped_view(name, rule.head.args.len(), true, &rule.span);
+    let id = extended.add_relation(answer);
     let mut own = rename(rule, &renamed);
     own.head.rel = id;
     extended.rules.push(own);
@@ -85,31 +63,10 @@ pub fn components(program: &Program, made: &[RelId]) -> Vec<(Vec<RelId>, bool)> 
         .collect()
 }
 
-fn push(program: &mut Program, relation: Relation) -> RelId {
-    let id = RelId(u32::try_from(program.relations.len()).unwrap_or(u32::MAX));
-    program.relations.push(relation);
-    id
-}
-
 fn rename(rule: &Rule, renamed: &BTreeMap<RelId, RelId>) -> Rule {
     let mut rule = rule.clone();
-    if let Some(id) = renamed.get(&rule.head.rel) {
-        rule.head.rel = *id;
-    }
-    rename_body(&mut rule.body, renamed);
+    let replace = |rel: &mut RelId| *rel = renamed.get(rel).copied().unwrap_or(*rel);
+    replace(&mut rule.head.rel);
+    visit_atoms(&mut rule.body, &mut |atom| replace(&mut atom.rel));
     rule
-}
-
-fn rename_body(body: &mut [Term], renamed: &BTreeMap<RelId, RelId>) {
-    for term in body {
-        match term {
-            Term::Atom(Atom { rel, .. }) | Term::Not(Atom { rel, .. }) => {
-                if let Some(id) = renamed.get(rel) {
-                    *rel = *id;
-                }
-            }
-            Term::Agg { body, .. } => rename_body(body, renamed),
-            Term::Test(_) | Term::Assign(..) | Term::Unnest { .. } => {}
-        }
-    }
 }

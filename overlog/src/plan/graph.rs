@@ -1,6 +1,7 @@
 //! Strata: the strongly connected components of the dependency graph, in topological order.
 
 use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass, Term};
+use crate::visit::atoms;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The strata of some relations.
@@ -107,9 +108,8 @@ pub fn has_only_linear_event_recursion(program: &Program) -> bool {
     let mut rules = program.rules.iter();
     rules.all(|rule| {
         let own = strata.of.get(&rule.head.rel);
-        let is_recursive =
-            |term: &&Term| matches!(term, Term::Atom(a) if strata.of.get(&a.rel) == own);
-        rule.head.action != Action::Emit || rule.body.iter().filter(is_recursive).count() <= 1
+        let recursive = atoms(&rule.body).filter(|atom| strata.of.get(&atom.rel) == own);
+        rule.head.action != Action::Emit || recursive.count() <= 1
     })
 }
 

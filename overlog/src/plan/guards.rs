@@ -6,7 +6,7 @@ use crate::functions::Function;
 use crate::ir::{Arg, Atom, BinaryOp, Expr, Program, RelId, Rule, Term, VarId};
 use crate::packed;
 use crate::plan::fold::folded;
-use crate::plan::order::expr_vars;
+use crate::visit::{atoms, vars_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A condition on one column that some row of an event must meet for a rule to fire.
@@ -109,11 +109,8 @@ pub fn of(
 
 /// The tables that must have rows for a rule to fire. Those of features that are not in use are empty.
 pub(crate) fn tables(program: &Program, rule: &Rule) -> Vec<RelId> {
-    let atoms = rule.body.iter().filter_map(|term| match term {
-        Term::Atom(atom) => Some(atom.rel),
-        _ => None,
-    });
-    let tables = atoms.filter(|rel| program.relation(*rel).is_table());
+    let read = atoms(&rule.body).map(|atom| atom.rel);
+    let tables = read.filter(|rel| program.relation(*rel).is_table());
     Vec::from_iter(BTreeSet::from_iter(tables))
 }
 
@@ -130,17 +127,11 @@ fn wanted(rule: &Rule, arg: &Arg) -> Option<Wanted> {
                 .body
                 .iter()
                 .filter_map(|term| match term {
-                    Term::Test(test) if tests_only(test, *var) => Some(folded(test)),
+                    Term::Test(test) if vars_of(test) == [*var].into() => Some(folded(test)),
                     _ => None,
                 })
                 .collect();
             (!tests.is_empty()).then_some(Wanted::Tests(*var, tests))
         }
     }
-}
-
-fn tests_only(test: &Expr, var: VarId) -> bool {
-    let mut vars = BTreeSet::new();
-    expr_vars(test, &mut vars);
-    vars == BTreeSet::from([var])
 }

@@ -5,10 +5,10 @@
 //! errors must be reported in the tick that causes them.
 
 use crate::ir::{
-    AggOp, Aggregate, Arg, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
-    UnaryOp,
+    AggOp, Aggregate, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type, UnaryOp,
 };
 use crate::plan::graph::{Strata, reads, reads_through, rules_by_view, view_strata};
+use crate::visit::is_bound_as;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::ir::compares;
@@ -134,14 +134,7 @@ pub(crate) fn magnitude(program: &Program, rule: &Rule, terms: &[Term], e: &Expr
     };
     match e {
         Expr::Const(c) => Some(c.value().as_int()?.unsigned_abs().into()),
-        Expr::Var(var) => {
-            let has_int = |term: &Term| {
-                let Term::Atom(atom) = term else { return false };
-                let mut columns = atom.args.iter().zip(&program.relation(atom.rel).columns);
-                columns.any(|(arg, c)| matches!(arg, Arg::Var(v) if v == var) && c.ty == Type::Int)
-            };
-            terms.iter().any(has_int).then_some(1 << 63)
-        }
+        Expr::Var(var) => is_bound_as(program, terms, *var, Type::Int).then_some(1 << 63),
         Expr::Cond(test, a, b) if is_infallible_test(rule, test) => Some(of(a)?.max(of(b)?)),
         Expr::Binary(BinaryOp::Add | BinaryOp::Sub, a, b) => Some(of(a)? + of(b)?).filter(fits),
         Expr::Binary(BinaryOp::Mul, a, b) => Some(of(a)? * of(b)?).filter(fits),

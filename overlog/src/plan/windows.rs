@@ -6,7 +6,7 @@ use crate::functions::EvalError;
 use crate::ir::{BinaryOp, Expr, HeadArg, Program, Rule, Term, UnaryOp, VarId};
 use crate::packed::{self, Row};
 use crate::value::Value;
-use crate::visit::{atom_vars, atoms, operands, vars_of};
+use crate::visit::{self, atom_vars, atoms, operands, vars_of};
 
 /// The name of the host's function.
 pub const NOW: &str = "now";
@@ -81,12 +81,7 @@ fn rewrite_body(program: &Program, body: &mut Vec<Term>, mut head: Vec<&mut Expr
 }
 
 fn substitute(e: &mut Expr, var: VarId, value: &Expr) {
-    match e {
-        Expr::Var(own) if *own == var => *e = value.clone(),
-        _ => operands(e)
-            .into_iter()
-            .for_each(|e| substitute(e, var, value)),
-    }
+    visit::substitute(e, &|own| (own == var).then(|| value.clone()));
 }
 
 /// Fails if the variable is also bound or looked up, which compares the time for equality.

@@ -5,6 +5,7 @@ use crate::ir::{
     Action, Aggregate, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, Rule, Term, Type, Var,
     VarId,
 };
+use crate::visit::{atoms, substitute};
 use crate::{Row, Value};
 use std::rc::Rc;
 
@@ -127,10 +128,7 @@ impl<'a> Body<'a> {
 
     /// The rows that the positive atoms match.
     pub fn premises(&self) -> impl Iterator<Item = Goal> {
-        self.terms.iter().filter_map(|term| match term {
-            Term::Atom(atom) => Some(self.goal(atom)),
-            _ => None,
-        })
+        atoms(&self.terms).map(|atom| self.goal(atom))
     }
 
     /// A query with constants in place of the bound variables, so that the planner can use them for lookups.
@@ -217,18 +215,9 @@ impl<'a> Body<'a> {
     }
 
     fn expr(&self, expr: &Expr) -> Expr {
-        let boxed = |expr| Box::new(self.expr(expr));
-        let all = |items: &[Expr]| items.iter().map(|item| self.expr(item)).collect();
-        match expr {
-            Expr::Const(_) => expr.clone(),
-            Expr::Var(var) => self.get(*var).map_or(Expr::Var(*var), constant),
-            Expr::Unary(op, a) => Expr::Unary(*op, boxed(a)),
-            Expr::Binary(op, a, b) => Expr::Binary(*op, boxed(a), boxed(b)),
-            Expr::Cond(a, b, c) => Expr::Cond(boxed(a), boxed(b), boxed(c)),
-            Expr::List(items) => Expr::List(all(items)),
-            Expr::Index(a, b) => Expr::Index(boxed(a), boxed(b)),
-            Expr::Call(function, args) => Expr::Call(*function, all(args)),
-        }
+        let mut expr = expr.clone();
+        substitute(&mut expr, &|var| self.get(var).map(constant));
+        expr
     }
 }
 

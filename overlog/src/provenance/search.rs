@@ -9,6 +9,7 @@ use crate::Value;
 use crate::expr::Env;
 use crate::ir::{Aggregate, Arg, Atom, Expr, HeadArg, Rule, Term};
 use crate::plan::order::binds;
+use crate::visit::atoms;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Instances tried per rule and row at first, and the factor by which that grows if all of them are circular.
@@ -94,10 +95,7 @@ impl<'a> Explainer<'a> {
 
     fn is_recursive(&self, rule: &Rule) -> bool {
         let stratum = self.strata.of.get(&rule.head.rel);
-        let mut terms = rule.body.iter();
-        terms.any(
-            |term| matches!(term, Term::Atom(atom) if self.strata.of.get(&atom.rel) == stratum),
-        )
+        atoms(&rule.body).any(|atom| self.strata.of.get(&atom.rel) == stratum)
     }
 
     async fn is_fact(&self, row: &Goal) -> Result<bool, String> {

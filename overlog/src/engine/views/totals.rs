@@ -9,9 +9,10 @@ use crate::engine::agg::int_total;
 use crate::engine::spine::{Diff, RowArranged};
 use crate::engine::tables::{arrange_pairs, columns_of};
 use crate::functions::EvalError;
-use crate::ir::{AggOp, Aggregate, Arg, BinaryOp, Expr, Program, Rule, Term, Type, UnaryOp};
+use crate::ir::{AggOp, Aggregate, BinaryOp, Expr, Program, Rule, Term, Type, UnaryOp};
 use crate::packed::{self, Row};
 use crate::value::Value;
+use crate::visit::is_bound_as;
 use differential_dataflow::AsCollection;
 use differential_dataflow::lattice::Lattice;
 use std::rc::Rc;
@@ -46,14 +47,7 @@ fn is_int(program: &Program, body: &[Term], e: &Expr) -> bool {
     let int = |e: &Expr| is_int(program, body, e);
     match e {
         Expr::Const(v) => matches!(v.value(), Value::Int(_)),
-        Expr::Var(v) => body.iter().any(|term| match term {
-            Term::Atom(atom) => {
-                let columns = &program.relation(atom.rel).columns;
-                let mut both = atom.args.iter().zip(columns);
-                both.any(|(arg, c)| matches!(arg, Arg::Var(x) if x == v) && c.ty == Type::Int)
-            }
-            _ => false,
-        }),
+        Expr::Var(v) => is_bound_as(program, body, *v, Type::Int),
         Expr::Unary(UnaryOp::Neg, x) => int(x),
         Expr::Binary(op, x, y) => {
             use BinaryOp::{Add, Div, Mul, Rem, Sub};
