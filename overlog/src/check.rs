@@ -171,9 +171,9 @@ impl<'a> Checker<'a> {
     }
 
     fn add_relation(&mut self, relation: Relation, info: RelationInfo) -> RelId {
-        let id = RelId(u32::try_from(self.program.relations.len()).unwrap_or(u32::MAX));
-        self.names.insert(relation.name.clone(), id);
-        self.program.relations.push(relation);
+        let name = relation.name.clone();
+        let id = self.program.add_relation(relation);
+        self.names.insert(name, id);
         self.infos.push(info);
         id
     }
@@ -264,16 +264,11 @@ impl<'a> Checker<'a> {
             .cloned()
             .map(|c| crate::ir::Column { lattice: None, ..c })
             .collect::<Vec<_>>();
-        let keys = (0..columns.len()).collect();
-        let (location, kind) = (base.location, RelKind::Edge { of, insert });
+        let kind = RelKind::Edge { of, insert };
         let relation = Relation {
-            name,
-            kind,
-            columns,
-            keys,
-            location,
+            location: base.location,
             eager: base.eager,
-            span: base.span,
+            ..Relation::local(name, kind, columns, base.span)
         };
         let RelationInfo {
             original, named, ..

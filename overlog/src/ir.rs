@@ -320,6 +320,23 @@ impl Program {
         &self.relations[id.0 as usize]
     }
 
+    /// All relations, with their ids.
+    pub(crate) fn all_relations(&self) -> impl Iterator<Item = (RelId, &Relation)> {
+        (0..).map(RelId).zip(&self.relations)
+    }
+
+    /// The rules of all views.
+    pub(crate) fn view_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules
+            .iter()
+            .filter(|r| r.head.action == Action::Derive)
+    }
+
+    /// The rules of a view.
+    pub(crate) fn rules_of(&self, view: RelId) -> impl Iterator<Item = &Rule> {
+        self.view_rules().filter(move |rule| rule.head.rel == view)
+    }
+
     /// Appends a relation.
     pub fn add_relation(&mut self, relation: Relation) -> RelId {
         self.relations.push(relation);
@@ -421,6 +438,16 @@ impl Relation {
     /// Rows are derived, and maintained by the node.
     pub fn is_kept(&self) -> bool {
         matches!(self.kind, RelKind::View { kept: true, .. })
+    }
+
+    /// Rows are derived on demand.
+    pub(crate) fn is_lazy(&self) -> bool {
+        matches!(self.kind, RelKind::View { kept: false, .. })
+    }
+
+    /// Rows are in arrangements.
+    pub(crate) fn is_arranged(&self) -> bool {
+        self.is_table() || self.is_kept()
     }
 
     /// Rows last for one tick only.

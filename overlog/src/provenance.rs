@@ -11,7 +11,7 @@ mod proof;
 mod search;
 mod text;
 
-use crate::ir::{Action, Program, RelId, Rule};
+use crate::ir::{Program, Rule};
 use crate::node::Node;
 use crate::plan::{Strata, graph};
 use crate::query::{Database, Limits, Stream};
@@ -201,11 +201,6 @@ impl<'a> Explainer<'a> {
             }
         }
         Ok(())
-    }
-
-    fn rules_of(&self, rel: RelId) -> impl Iterator<Item = &'a Rule> + use<'a> {
-        let rules = self.program.rules.iter();
-        rules.filter(move |rule| rule.head.rel == rel && rule.head.action == Action::Derive)
     }
 
     /// Runs a rule. Its rows count against the memory limit, since the search may keep them.

@@ -82,10 +82,7 @@ impl Checker<'_> {
     }
 
     fn ids(&self) -> Vec<RelId> {
-        (0..self.program.relations.len())
-            .filter_map(|at| u32::try_from(at).ok())
-            .map(RelId)
-            .collect()
+        self.program.all_relations().map(|(id, _)| id).collect()
     }
 
     /// Adds a uniqueness invariant for each kept view that declares a key.

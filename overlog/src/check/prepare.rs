@@ -5,7 +5,7 @@ use crate::Prepared;
 use crate::ast::{Ident, Term};
 use crate::diag::{Diagnostic, Diagnostics, code, sort};
 use crate::functions::Function;
-use crate::ir::{Action, Program, RelId, Rule, Span};
+use crate::ir::{Program, RelId, Rule, Span};
 use crate::parser::{parse, parse_script};
 use std::sync::Arc;
 
@@ -61,11 +61,7 @@ pub fn prepare_query(
         });
     };
     let mut extended = checker.program;
-    let views = program
-        .rules
-        .iter()
-        .filter(|r| r.head.action == Action::Derive);
-    extended.rules.splice(..0, views.cloned());
+    extended.rules.splice(..0, program.view_rules().cloned());
     extended.facts.splice(..0, program.facts.iter().cloned());
     extended.definitions = checker.defs;
     Ok(Prepared {

@@ -5,22 +5,17 @@ use super::Checker;
 use super::kept::reads;
 use crate::diag::{Diagnostic, code};
 use crate::ir::{Action, RelId, RelKind, Rule, TableClass};
+use crate::plan::graph::log_events;
 use crate::visit::atoms;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// For each non-replicated relation, the reason to report.
 type Reasons = BTreeMap<RelId, String>;
 
 impl Checker<'_> {
     pub(super) fn check_replicated(&mut self) {
-        let mut by: BTreeSet<RelId> = BTreeSet::new();
-        for relation in &self.program.relations {
-            if let RelKind::Table(TableClass::Replicated { by: event }) = relation.kind {
-                by.insert(event);
-            }
-        }
         let rules = self.program.rules.clone();
-        for event in by {
+        for event in log_events(&self.program) {
             let impure = self.impure(event, &rules);
             for rule in &rules {
                 let head = self.relation(rule.head.rel);
@@ -49,10 +44,7 @@ impl Checker<'_> {
     /// The relations that are not a function of the log of this event, with the reason.
     fn impure(&self, event: RelId, rules: &[Rule]) -> Reasons {
         let mut impure = Reasons::new();
-        for (at, relation) in self.program.relations.iter().enumerate() {
-            let Ok(id) = u32::try_from(at).map(RelId) else {
-                continue;
-            };
+        for (id, relation) in self.program.all_relations() {
             let fired = |r: &&Rule| {
                 r.head.rel == id && matches!(r.head.action, Action::Emit | Action::Next)
             };
@@ -94,13 +86,10 @@ impl Checker<'_> {
         }
         loop {
             let before = impure.len();
-            for (at, relation) in self.program.relations.iter().enumerate() {
-                let (Ok(id), RelKind::Edge { of, .. }) =
-                    (u32::try_from(at).map(RelId), &relation.kind)
-                else {
-                    continue;
-                };
-                if let Some(why) = impure.get(of).cloned() {
+            for (id, relation) in self.program.all_relations() {
+                if let RelKind::Edge { of, .. } = relation.kind
+                    && let Some(why) = impure.get(&of).cloned()
+                {
                     impure.entry(id).or_insert(why);
                 }
             }

@@ -29,9 +29,8 @@ impl Checker<'_> {
             }
         }
         let mut unread = Vec::new();
-        for (at, relation) in self.program.relations.iter().enumerate() {
-            let id = u32::try_from(at).map(RelId);
-            if relation.is_table() && id.is_ok_and(|id| !read.contains(&id)) {
+        for (id, relation) in self.program.all_relations() {
+            if relation.is_table() && !read.contains(&id) {
                 let message = format!("no rule reads the table {}", relation.name);
                 unread.push(Diagnostic::warning(
                     code::NEVER_READ,

@@ -13,7 +13,7 @@ pub use released::{Ahead, HeadRows};
 use crate::engine::interpreter::{Machine, Stop, UNBOUND, World};
 use crate::engine::tables::columns_of;
 use crate::engine::views::merge_rows;
-use crate::ir::{Action, Program, RelId, Relation, Rule, VarId};
+use crate::ir::{Program, RelId, Relation, VarId};
 use crate::packed::{self, Row};
 use crate::plan::{self, Body};
 use answers::Answers;
@@ -355,8 +355,7 @@ fn plan_for<W: World>(
     }
     let bound: Vec<bool> = bound().collect();
     let mut rules = Vec::new();
-    let derives = |rule: &&Rule| rule.head.action == Action::Derive && rule.head.rel == rel;
-    for rule in program.rules.iter().filter(derives) {
+    for rule in program.rules_of(rel) {
         let (body, given) = plan::known_body(program, world.indexes(), rule, &bound)
             .map_err(|e| Stop::View(e.to_string()))?;
         rules.push(RulePlan {

@@ -1,7 +1,7 @@
 //! Adds a query to a program as a kept view. Released API that the engine does not use.
 
 use crate::functions::Function;
-use crate::ir::{Action, Program, RelId, RelKind, Relation, Rule};
+use crate::ir::{Program, RelId, RelKind, Relation, Rule};
 use crate::plan::graph::{self, reads_through};
 use crate::visit::visit_atoms;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
     extended.functions = functions.to_vec();
     let lazy: Vec<RelId> = reads_through(program, &rule.body)
         .into_iter()
-        .filter(|r| matches!(program.relation(*r).kind, RelKind::View { kept: false, .. }))
+        .filter(|r| program.relation(*r).is_lazy())
         .collect();
     let mut renamed = BTreeMap::new();
     let mut made = Vec::new();
@@ -29,10 +29,8 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
         renamed.insert(*rel, id);
         made.push(id);
     }
-    for rule in &program.rules {
-        if rule.head.action == Action::Derive && lazy.contains(&rule.head.rel) {
-            extended.rules.push(rename(rule, &renamed));
-        }
+    for rule in program.view_rules().filter(|r| lazy.contains(&r.head.rel)) {
+        extended.rules.push(rename(rule, &renamed));
     }
     for mut fact in program.facts.iter().cloned() {
         if let Some(id) = renamed.get(&fact.rel) {

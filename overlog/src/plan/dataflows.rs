@@ -1,6 +1,6 @@
 //! Prepares on-demand views and queries for evaluation as dataflows.
 
-use crate::ir::{Action, Arg, Program, RelId, Relation, Rule, Term};
+use crate::ir::{Arg, Program, RelId, Relation, Rule, Term};
 use crate::plan::graph::view_strata;
 use crate::plan::{demand, equalities};
 use crate::prepared::QUERY_PART;
@@ -8,11 +8,8 @@ use std::sync::Arc;
 
 /// The part of a program that queries need: all relations, and the rules and facts of its on-demand views.
 pub fn on_demand_part(program: &Program) -> Program {
-    let is_on_demand = |rel| program.relation(rel).is_view() && !program.relation(rel).is_kept();
-    let rules = program
-        .rules
-        .iter()
-        .filter(|rule| rule.head.action == Action::Derive);
+    let is_on_demand = |rel| program.relation(rel).is_lazy();
+    let rules = program.view_rules();
     Program {
         relations: program.relations.clone(),
         rules: rules

@@ -53,7 +53,7 @@ pub fn through(program: &Program, mut left: BTreeSet<RelId>) -> BTreeSet<RelId> 
 
 /// Each replicated table with its event.
 fn replicated_tables(program: &Program) -> impl Iterator<Item = (RelId, RelId)> {
-    let all = (0..).map(RelId).zip(&program.relations);
+    let all = program.all_relations();
     all.filter_map(|(rel, relation)| match relation.kind {
         RelKind::Table(TableClass::Replicated { by }) => Some((rel, by)),
         _ => None,
@@ -84,10 +84,8 @@ pub(crate) fn replicated(program: &Program) -> BTreeSet<RelId> {
 /// The rules of each view that has any.
 pub fn rules_by_view(program: &Program) -> BTreeMap<RelId, Vec<&Rule>> {
     let mut rules = BTreeMap::<_, Vec<_>>::new();
-    for rule in &program.rules {
-        if rule.head.action == Action::Derive {
-            rules.entry(rule.head.rel).or_default().push(rule);
-        }
+    for rule in program.view_rules() {
+        rules.entry(rule.head.rel).or_default().push(rule);
     }
     rules
 }
@@ -127,11 +125,8 @@ fn strata(
     member: impl Fn(RelId) -> bool,
 ) -> Strata {
     let mut edges: BTreeMap<RelId, BTreeSet<RelId>> = BTreeMap::new();
-    for i in 0..program.relations.len() {
-        let rel = RelId(u32::try_from(i).unwrap_or(u32::MAX));
-        if member(rel) {
-            edges.entry(rel).or_default();
-        }
+    for (rel, _) in program.all_relations().filter(|(rel, _)| member(*rel)) {
+        edges.entry(rel).or_default();
     }
     for rule in program.rules.iter().filter(|r| derives(r)) {
         let mut read = BTreeSet::new();
@@ -253,8 +248,7 @@ fn close(
 /// The error message for views that did not converge.
 pub fn restless(program: &Program, views: &BTreeSet<RelId>, max_rounds: u64) -> String {
     let names = |all: BTreeSet<&str>| all.into_iter().collect::<Vec<_>>().join(", ");
-    let made = |rule: &&Rule| rule.head.action == Action::Derive && views.contains(&rule.head.rel);
-    let rules = program.rules.iter().filter(made);
+    let rules = program.view_rules().filter(|r| views.contains(&r.head.rel));
     format!(
         "view {} did not converge after {max_rounds} iterations (rules: {})",
         names(

@@ -4,7 +4,7 @@
 //! A secondary index omits the columns that no rule reads from it, if these are at least half of its width, in which a
 //! list counts as eight columns; an atom that needs them uses another index.
 
-use crate::ir::{Arg, Atom, Program, RelId, RelKind, Relation, Type};
+use crate::ir::{Arg, Atom, Program, RelId, Relation, Type};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A list or record is assumed to take the space of this many other columns.
@@ -139,14 +139,8 @@ impl Indexes {
     /// Chooses arrangements that meet all needs.
     pub fn choose(program: &Program, needs: &BTreeMap<RelId, BTreeSet<Need>>) -> Indexes {
         let mut indexes = Indexes::default();
-        for (i, relation) in program.relations.iter().enumerate() {
-            let rel = RelId(u32::try_from(i).unwrap_or(u32::MAX));
-            let stored = match relation.kind {
-                RelKind::Table(_) => true,
-                RelKind::View { kept, .. } => kept,
-                _ => false,
-            };
-            if stored {
+        for (rel, relation) in program.all_relations() {
+            if relation.is_arranged() {
                 let declared = program.indexes.get(&rel).map_or(&[][..], Vec::as_slice);
                 indexes.choose_for(rel, relation, declared, needs.get(&rel));
             }

@@ -1,6 +1,6 @@
 //! The access patterns of joins in kept views.
 
-use crate::ir::{Action, Program, RelId, RelKind, Term, VarId};
+use crate::ir::{Program, RelId, Term, VarId};
 use crate::plan::operands::bound_columns;
 use crate::plan::order;
 use crate::plan::rollup::Rollup;
@@ -12,15 +12,13 @@ pub fn join_needs(
     kept: impl Fn(RelId) -> bool,
     note: &mut dyn FnMut(RelId, BTreeSet<usize>),
 ) {
-    for rule in &program.rules {
-        if rule.head.action == Action::Derive && kept(rule.head.rel) {
-            let mut bound = BTreeSet::new();
-            let terms = match Rollup::of(program, rule.head.rel) {
-                Some(rollup) => rollup.terms,
-                None => rule.body.iter().collect(),
-            };
-            note_joins(program, &terms, &mut bound, note);
-        }
+    for rule in program.view_rules().filter(|rule| kept(rule.head.rel)) {
+        let mut bound = BTreeSet::new();
+        let terms = match Rollup::of(program, rule.head.rel) {
+            Some(rollup) => rollup.terms,
+            None => rule.body.iter().collect(),
+        };
+        note_joins(program, &terms, &mut bound, note);
     }
 }
 
@@ -37,13 +35,8 @@ fn note_joins(
         match term {
             Term::Atom(a) => {
                 let known = bound_columns(a, bound);
-                let stored = match program.relation(a.rel).kind {
-                    RelKind::Table(_) => true,
-                    RelKind::View { kept, .. } => kept,
-                    _ => false,
-                };
                 // The first atom is read whole, even if it has constants.
-                if stored && !known.is_empty() && !bound.is_empty() {
+                if program.relation(a.rel).is_arranged() && !known.is_empty() && !bound.is_empty() {
                     note(a.rel, known);
                 }
             }

@@ -76,17 +76,11 @@ pub fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId>
     tables.into_iter().collect()
 }
 
-fn relations(program: &Program) -> impl Iterator<Item = RelId> + use<> {
-    (0..program.relations.len())
-        .filter_map(|i| u32::try_from(i).ok())
-        .map(RelId)
-}
-
 /// The relations whose changes are observed immediately.
 fn observed_relations(program: &Program) -> BTreeSet<RelId> {
     let mut all: BTreeSet<RelId> = program.watches.iter().map(|w| w.rel).collect();
-    for rel in relations(program) {
-        match program.relation(rel).kind {
+    for (rel, relation) in program.all_relations() {
+        match relation.kind {
             RelKind::Edge { of, .. } => {
                 all.insert(of);
             }

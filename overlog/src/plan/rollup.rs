@@ -11,8 +11,7 @@
 //! never computes the closure `below`, which is quadratic in the depth.
 
 use crate::ir::{
-    Action, AggOp, Arg, Atom, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type,
-    VarId,
+    AggOp, Arg, Atom, BinaryOp, Expr, HeadArg, Program, RelId, Rule, Term, Type, VarId,
 };
 use crate::plan::graph::reads;
 use crate::plan::lag::{is_infallible_term, magnitude};
@@ -75,10 +74,9 @@ impl<'a> Rollup<'a> {
 
 /// The rules of a view that has neither facts nor lattice columns.
 fn definition(program: &Program, view: RelId) -> Option<Vec<&Rule>> {
-    let derives = |rule: &&Rule| rule.head.action == Action::Derive && rule.head.rel == view;
     let is_plain =
         !program.relation(view).has_lattice() && program.facts.iter().all(|f| f.rel != view);
-    is_plain.then(|| program.rules.iter().filter(derives).collect())
+    is_plain.then(|| program.rules_of(view).collect())
 }
 
 /// Whether a head has `top` once, and otherwise only `count<*>` and sums of ints from `terms`.
@@ -102,8 +100,7 @@ fn sums_by(program: &Program, rule: &Rule, terms: &[Term], top: VarId) -> bool {
 
 /// The table of which an on-demand view is the reflexive and transitive closure.
 fn closure_of(program: &Program, view: RelId) -> Option<ParentTable> {
-    let relation = program.relation(view);
-    if !matches!(relation.kind, RelKind::View { kept: false, .. }) {
+    if !program.relation(view).is_lazy() {
         return None;
     }
     let [a, b] = definition(program, view)?[..] else {

@@ -151,20 +151,9 @@ fn edge_tables(program: &Program) -> BTreeMap<RelId, BTreeSet<Vec<RelId>>> {
 }
 
 fn invariants(program: &Program) -> Vec<(RelId, String)> {
-    program
-        .relations
-        .iter()
-        .enumerate()
-        .filter(|(_, r)| {
-            matches!(
-                r.kind,
-                RelKind::View {
-                    invariant: true,
-                    ..
-                }
-            )
-        })
-        .filter_map(|(i, r)| Some((RelId(u32::try_from(i).ok()?), r.name.clone())))
+    let all = program.all_relations();
+    all.filter(|(_, r)| matches!(r.kind, RelKind::View { invariant, .. } if invariant))
+        .map(|(rel, r)| (rel, r.name.clone()))
         .collect()
 }
 
@@ -209,16 +198,8 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
             note_delete(rule, &mut needs);
         }
     }
-    for rule in program
-        .rules
-        .iter()
-        .filter(|r| r.head.action == Action::Derive)
-    {
-        let lazy = matches!(
-            program.relation(rule.head.rel).kind,
-            RelKind::View { kept: false, .. }
-        );
-        if lazy {
+    for rule in program.view_rules() {
+        if program.relation(rule.head.rel).is_lazy() {
             // Lookups in on-demand views usually bind one column, so plan for each.
             for arg in &rule.head.args {
                 let HeadArg::Expr(crate::ir::Expr::Var(v)) = arg else {
@@ -229,7 +210,7 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
             }
         }
     }
-    let kept = |rel| matches!(program.relation(rel).kind, RelKind::View { kept: true, .. });
+    let kept = |rel| program.relation(rel).is_kept();
     join_needs(program, kept, &mut |rel, known| {
         let need = Need {
             known,
@@ -282,14 +263,9 @@ fn note_atom(
     all: &[&Term],
     needs: &mut Needs,
 ) {
-    let stored = match program.relation(atom.rel).kind {
-        RelKind::Table(_) => true,
-        RelKind::View { kept, .. } => kept,
-        _ => false,
-    };
     let known = bound_columns(atom, bound);
     let ranged = order::ranged_column(atom, bound, all);
-    if stored && (!known.is_empty() || ranged.is_some()) {
+    if program.relation(atom.rel).is_arranged() && (!known.is_empty() || ranged.is_some()) {
         let need = Need {
             known,
             ranged,

@@ -19,7 +19,7 @@ impl<'a> Explainer<'a> {
             self.push(depth, self.line("nearest", &row));
             return Ok(());
         }
-        if self.rules_of(goal.rel).next().is_none() {
+        if self.program.rules_of(goal.rel).next().is_none() {
             return Ok(());
         }
         if self.is_full(depth) {
@@ -27,7 +27,7 @@ impl<'a> Explainer<'a> {
             line.text = "the search stopped here; query this row separately".to_owned();
             self.push(depth, line);
         } else if self.missing.insert(goal.clone()) {
-            for rule in self.rules_of(goal.rel) {
+            for rule in self.program.rules_of(goal.rel) {
                 let head = text::head(self.program, rule);
                 self.push(depth, Line::new("rule", head).rule(self.program, rule));
                 self.explain_failure(depth + 1, rule, goal).await?;

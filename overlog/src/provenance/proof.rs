@@ -123,7 +123,7 @@ impl<'a> Explainer<'a> {
                 query: self.line("stored", &key).query,
                 ..self.line("stored", row)
             }
-        } else if self.rules_of(row.rel).next().is_none() {
+        } else if self.program.rules_of(row.rel).next().is_none() {
             self.line("fact", row)
         } else {
             self.line("derived", row)

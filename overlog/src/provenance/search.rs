@@ -37,7 +37,7 @@ impl<'a> Explainer<'a> {
         while !self.derivations.contains_key(target)
             && let Some(row) = queue.pop_front()
         {
-            let mut rules: Vec<_> = self.rules_of(row.rel).collect();
+            let mut rules: Vec<_> = self.program.rules_of(row.rel).collect();
             if rules.is_empty() || self.is_fact(&row).await? {
                 self.offer(row, Derivation::Fact, &mut waiting).await?;
                 continue;

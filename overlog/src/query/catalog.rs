@@ -2,9 +2,7 @@
 
 use super::clause::{Clause, Vars, atom_vars, atoms, can_run, column_of, exposed, is_known, size};
 use crate::functions::{EvalError, Function};
-use crate::ir::{
-    Action, Arg, Expr, FnId, HeadArg, Lattice, Program, RelId, RelKind, Rule, Term, Type,
-};
+use crate::ir::{Arg, Expr, FnId, HeadArg, Lattice, Program, RelId, Rule, Term, Type};
 use crate::packed::Row;
 use crate::plan::graph::{Strata, reads, view_strata};
 use crate::plan::order::binds;
@@ -95,11 +93,7 @@ impl Catalog {
 
     fn check_depth(&self) -> Result<(), String> {
         let component = |rel: &RelId| self.strata.of.get(rel).copied();
-        let rules = self
-            .program
-            .rules
-            .iter()
-            .filter(|rule| rule.head.action == Action::Derive);
+        let rules = self.program.view_rules();
         let mut rules: Vec<_> = rules
             .map(|rule| (component(&rule.head.rel), rule))
             .collect();
@@ -156,14 +150,10 @@ impl Catalog {
             return Some(Rc::clone(view));
         }
         let relation = self.program.relations.get(rel.0 as usize)?;
-        if !matches!(relation.kind, RelKind::View { kept: false, .. }) || self.paths == Some(rel) {
+        if !relation.is_lazy() || self.paths == Some(rel) {
             return None;
         }
-        let rules = self
-            .program
-            .rules
-            .iter()
-            .filter(|r| r.head.rel == rel && r.head.action == Action::Derive);
+        let rules = self.program.rules_of(rel);
         let facts = self.program.facts.iter().filter(|fact| fact.rel == rel);
         let is_strict = relation.name.starts_with(QUERY_PART);
         let mut view = View {

@@ -1,13 +1,12 @@
 //! Finds the stored relations and events that a query depends on, and takes their snapshots.
 
-use super::catalog::relations;
 use super::context::Snapshots;
 use super::paths::Tree;
 use crate::engine::interpreter::World;
 use crate::engine::state::State;
-use crate::ir::{Action, Program, RelId, RelKind};
-use crate::plan::graph::through;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::ir::{Program, RelId, RelKind};
+use crate::plan::graph::{reads, rules_by_view, through};
+use std::collections::BTreeSet;
 
 /// Recent changes of a table that are cheap enough to copy for each tick.
 const FEW_CHANGES: usize = 64;
@@ -35,22 +34,15 @@ pub(super) struct Sources {
 impl Sources {
     /// The sources of some relations.
     pub fn of(program: &Program, mut left: BTreeSet<RelId>, tree: Option<&Tree>) -> Sources {
-        let mut reads = BTreeMap::<RelId, BTreeSet<RelId>>::new();
-        for rule in program
-            .rules
-            .iter()
-            .filter(|rule| rule.head.action == Action::Derive)
-        {
-            reads
-                .entry(rule.head.rel)
-                .or_default()
-                .extend(relations(&rule.body));
-        }
+        let mut rules = rules_by_view(program);
         let mut sources = Sources::default();
         while let Some(rel) = left.pop_first() {
             match program.relation(rel).kind {
                 RelKind::Table(_) | RelKind::View { kept: true, .. } => sources.read.extend([rel]),
-                RelKind::View { .. } => left.extend(reads.remove(&rel).unwrap_or_default()),
+                RelKind::View { .. } => {
+                    let own = rules.remove(&rel).unwrap_or_default();
+                    own.iter().for_each(|rule| reads(&rule.body, &mut left));
+                }
                 RelKind::Event { .. } => sources.events.extend([rel]),
                 RelKind::Edge { of, insert } => {
                     let edge = (rel, of, if insert { 1 } else { -1 });

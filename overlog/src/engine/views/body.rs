@@ -142,8 +142,7 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
         if has_facts {
             parts.push(self.constant(facts).inner);
         }
-        let members = [rel];
-        let rules: Vec<&Rule> = rules_of(program, &members).collect();
+        let rules: Vec<&Rule> = program.rules_of(rel).collect();
         for rule in &rules {
             parts.push(self.rule(rule)?.inner);
         }
@@ -562,7 +561,6 @@ pub(super) fn rules_of<'a>(
     members: &'a [RelId],
 ) -> impl Iterator<Item = &'a Rule> {
     program
-        .rules
-        .iter()
-        .filter(|r| r.head.action == crate::ir::Action::Derive && members.contains(&r.head.rel))
+        .view_rules()
+        .filter(|r| members.contains(&r.head.rel))
 }
