@@ -139,109 +139,51 @@ fn strata(
 
 /// Tarjan's algorithm. It is iterative so that a large program cannot overflow the stack.
 pub(crate) fn components(edges: &BTreeMap<RelId, BTreeSet<RelId>>) -> Strata {
-    #[derive(Clone, Copy)]
-    struct Mark {
-        index: usize,
-        low: usize,
-        on_stack: bool,
-    }
-    let mut marks: BTreeMap<RelId, Mark> = BTreeMap::new();
-    let mut stack: Vec<RelId> = Vec::new();
     let mut strata = Strata::default();
-    let next_of = |rel: RelId| {
-        edges
-            .get(&rel)
-            .map(|s| s.iter().copied().collect::<Vec<_>>())
-            .unwrap_or_default()
-    };
-    for root in edges.keys().copied() {
-        if marks.contains_key(&root) {
-            continue;
-        }
-        let mut calls = vec![(root, next_of(root), 0_usize)];
-        let index = marks.len();
-        marks.insert(
-            root,
-            Mark {
-                index,
-                low: index,
-                on_stack: true,
-            },
-        );
-        stack.push(root);
-        while let Some((rel, targets, at)) = calls.last_mut() {
-            let rel = *rel;
-            if let Some(target) = targets.get(*at).copied() {
-                *at += 1;
-                match marks.get(&target).copied() {
-                    None => {
-                        let index = marks.len();
-                        marks.insert(
-                            target,
-                            Mark {
-                                index,
-                                low: index,
-                                on_stack: true,
-                            },
-                        );
-                        stack.push(target);
-                        calls.push((target, next_of(target), 0));
+    // The visited relations that have no component yet, and the position that each got in that stack.
+    let (mut stack, mut positions) = (Vec::new(), BTreeMap::new());
+    // For each relation on the path: its remaining targets, its position, and the lowest position that it reaches.
+    let mut path = Vec::new();
+    for root in edges.keys() {
+        let mut next = Some(root);
+        loop {
+            let reached = match next {
+                Some(rel) if strata.of.contains_key(rel) => None,
+                Some(rel) => Some(*positions.entry(rel).or_insert_with(|| {
+                    let position = stack.len();
+                    stack.push(*rel);
+                    path.push((edges.get(rel).into_iter().flatten(), position, position));
+                    position
+                })),
+                None => path.pop().map(|(_, position, lowest)| {
+                    if lowest == position {
+                        add_component(&mut strata, stack.split_off(position), edges);
                     }
-                    Some(seen) if seen.on_stack => {
-                        if let Some(m) = marks.get_mut(&rel) {
-                            m.low = m.low.min(seen.index);
-                        }
-                    }
-                    Some(_) => {}
-                }
-                continue;
-            }
-            calls.pop();
-            let Some(mark) = marks.get(&rel).copied() else {
-                continue;
+                    lowest
+                }),
             };
-            if let Some((parent, _, _)) = calls.last()
-                && let Some(m) = marks.get_mut(parent)
-            {
-                m.low = m.low.min(mark.low);
-            }
-            if mark.low == mark.index {
-                close(&mut strata, &mut stack, rel, edges, |r| {
-                    if let Some(m) = marks.get_mut(&r) {
-                        m.on_stack = false;
-                    }
-                });
-            }
+            let Some((targets, _, lowest)) = path.last_mut() else {
+                break;
+            };
+            *lowest = reached.map_or(*lowest, |position| position.min(*lowest));
+            next = targets.next();
         }
     }
     strata
 }
 
-fn close(
+fn add_component(
     strata: &mut Strata,
-    stack: &mut Vec<RelId>,
-    root: RelId,
+    mut members: Vec<RelId>,
     edges: &BTreeMap<RelId, BTreeSet<RelId>>,
-    mut leave: impl FnMut(RelId),
 ) {
-    let mut members = Vec::new();
-    while let Some(member) = stack.pop() {
-        leave(member);
-        members.push(member);
-        if member == root {
-            break;
-        }
-    }
     members.sort_unstable();
     let id = strata.components.len();
-    let own: BTreeSet<RelId> = members.iter().copied().collect();
-    let reads_itself = members
-        .iter()
-        .any(|m| edges.get(m).is_some_and(|t| !t.is_disjoint(&own)));
-    if reads_itself {
+    strata.of.extend(members.iter().map(|member| (*member, id)));
+    let mut read = members.iter().filter_map(|m| edges.get(m)).flatten();
+    if read.any(|rel| strata.of.get(rel) == Some(&id)) {
         strata.recursive.insert(id);
     }
-    strata.of.extend(members.iter().map(|m| (*m, id)));
     strata.components.push(members);
 }
 
