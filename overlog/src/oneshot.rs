@@ -10,10 +10,10 @@ use crate::engine::views::{Complete, Inputs, Sink, evaluate_once};
 use crate::ir::{Program, RelId};
 use crate::packed::Row;
 use crate::plan::dataflows;
-use crate::plan::graph::{reads, restless, rules_by_view, through, view_strata};
+use crate::plan::graph::{read_by, restless, rules_by_view, through, view_strata};
 use crate::prepared::QUERY_PART;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -141,9 +141,8 @@ pub fn evaluate(
             .iter()
             .any(|rel| needed.contains(rel) && !stored.contains_key(rel))
         {
-            let mut inputs = BTreeSet::new();
             let own = members.iter().filter_map(|view| rules.get(view)).flatten();
-            own.for_each(|rule| reads(&rule.body, &mut inputs));
+            let inputs = read_by(own.copied());
             last_use.extend(inputs.iter().map(|rel| (*rel, at)));
             components.push((at, members, inputs));
         }

@@ -229,13 +229,7 @@ impl Planner<'_> {
         for (at, atom) in &events {
             let mut bound = BTreeSet::new();
             let cols = columns(&atom.args, &mut bound);
-            let rest: Vec<&Term> = rule
-                .body
-                .iter()
-                .enumerate()
-                .filter(|(i, _)| i != at)
-                .map(|(_, t)| t)
-                .collect();
+            let rest = order::other_terms(&rule.body, *at);
             let body = self.body(rule, &rest, &mut bound)?;
             drivers.push(Driven {
                 rel: atom.rel,

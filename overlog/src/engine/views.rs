@@ -35,7 +35,7 @@ use crate::engine::spine::{RowTrace, Tick};
 use crate::engine::statistics::DataflowMeter;
 use crate::engine::tables::arrange_by;
 use crate::ir::{Program, RelId};
-use crate::plan::graph::reads;
+use crate::plan::graph::read_by;
 use crate::plan::rollup::Rollup;
 use crate::plan::{IndexId, Indexes};
 use body::{Builder, rules_of};
@@ -87,10 +87,7 @@ impl ViewFlow {
         sink: &Sink,
     ) -> Result<ViewFlow, (String, String)> {
         let mut uppers = Vec::new();
-        let mut outside = BTreeSet::new();
-        for rule in rules_of(program, members) {
-            reads(&rule.body, &mut outside);
-        }
+        let mut outside = read_by(rules_of(program, members));
         outside.retain(|r| !members.contains(r));
         let rollup = members.first().and_then(|rel| Rollup::of(program, *rel));
         if let Some(rollup) = &rollup {

@@ -4,26 +4,29 @@
 //! on unchanged. The reader supplies a constant, a list of constants, or an atom that involves no recursion.
 
 use crate::ir::{Arg, Atom, BinaryOp, Expr, Fact, HeadArg, Program, RelId, Rule, Term, VarId};
-use crate::plan::graph::{Strata, reads, rules_by_view, view_strata};
+use crate::plan::graph::{Strata, read_by, rules_by_view, view_strata};
 use crate::visit::{atom_vars, atoms, vars_of, visit_atoms, visit_terms};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The placeholder for the restricted column in a guard.
 const COLUMN: VarId = VarId(0);
 
-/// The columns that every rule of a view takes from an atom, and from the same column of its own rows.
+/// Whether a rule of a view takes a column from an atom, and from the same column of the view's own rows.
+pub(crate) fn passes_on(view: RelId, head: &[HeadArg], body: &[Term], column: usize) -> bool {
+    let Some(HeadArg::Expr(Expr::Var(var))) = head.get(column) else {
+        return false;
+    };
+    let mut own = atoms(body).filter(|atom| atom.rel == view);
+    atoms(body).flat_map(atom_vars).any(|v| v == *var)
+        && own.all(|atom| matches!(atom.args.get(column), Some(Arg::Var(v)) if v == var))
+}
+
+/// The columns that every rule of a view passes on.
 pub(crate) fn unchanged_columns(program: &Program, rules: &[&Rule]) -> impl Iterator<Item = usize> {
     let columns = rules
         .first()
         .map(|rule| &program.relation(rule.head.rel).columns);
-    let keeps = |rule: &Rule, column: usize| {
-        let Some(HeadArg::Expr(Expr::Var(var))) = rule.head.args.get(column) else {
-            return false;
-        };
-        let mut own = atoms(&rule.body).filter(|atom| atom.rel == rule.head.rel);
-        atoms(&rule.body).flat_map(atom_vars).any(|v| v == *var)
-            && own.all(|atom| matches!(atom.args.get(column), Some(Arg::Var(v)) if v == var))
-    };
+    let keeps = |rule: &Rule, at| passes_on(rule.head.rel, &rule.head.args, &rule.body, at);
     let all = columns.into_iter().flatten().enumerate();
     all.filter(move |(at, c)| c.lattice.is_none() && rules.iter().all(|rule| keeps(rule, *at)))
         .map(|(at, _)| at)
@@ -67,10 +70,8 @@ pub(crate) fn restrict(program: &mut Program, outputs: &[RelId]) {
 fn costly_views(strata: &Strata, rules: &BTreeMap<RelId, Vec<&Rule>>) -> BTreeSet<RelId> {
     let mut costly = BTreeSet::new();
     for (at, members) in strata.components.iter().enumerate() {
-        let mut read = BTreeSet::new();
-        for rule in members.iter().filter_map(|view| rules.get(view)).flatten() {
-            reads(&rule.body, &mut read);
-        }
+        let own = members.iter().filter_map(|view| rules.get(view));
+        let read = read_by(own.flatten().copied());
         if strata.recursive.contains(&at) || !read.is_disjoint(&costly) {
             costly.extend(members);
         }

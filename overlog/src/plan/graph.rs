@@ -28,6 +28,15 @@ pub fn reads(body: &[Term], out: &mut BTreeSet<RelId>) {
     }
 }
 
+/// All relations that the bodies of some rules read.
+pub(crate) fn read_by<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> BTreeSet<RelId> {
+    let mut read = BTreeSet::new();
+    for rule in rules {
+        reads(&rule.body, &mut read);
+    }
+    read
+}
+
 /// The relations that a body reads, directly or through views.
 pub fn reads_through(program: &Program, body: &[Term]) -> BTreeSet<RelId> {
     let mut left = BTreeSet::new();
@@ -129,8 +138,7 @@ fn strata(
         edges.entry(rel).or_default();
     }
     for rule in program.rules.iter().filter(|r| derives(r)) {
-        let mut read = BTreeSet::new();
-        reads(&rule.body, &mut read);
+        let mut read = read_by([rule]);
         read.retain(|r| member(*r));
         edges.entry(rule.head.rel).or_default().extend(read);
     }

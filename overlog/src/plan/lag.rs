@@ -7,7 +7,7 @@
 use crate::ir::{
     AggOp, Aggregate, BinaryOp, Expr, HeadArg, Program, RelId, RelKind, Rule, Term, Type, UnaryOp,
 };
-use crate::plan::graph::{Strata, reads, reads_through, rules_by_view, view_strata};
+use crate::plan::graph::{Strata, read_by, reads, reads_through, rules_by_view, view_strata};
 use crate::visit::is_bound_as;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,10 +47,8 @@ pub fn late_views(program: &Program) -> Late {
     let (strata, rules) = (view_strata(program), rules_by_view(program));
     let mut tables = Late::new();
     for members in &strata.components {
-        let mut read = BTreeSet::new();
-        for rule in members.iter().filter_map(|view| rules.get(view)).flatten() {
-            reads(&rule.body, &mut read);
-        }
+        let own = members.iter().filter_map(|view| rules.get(view));
+        let read = read_by(own.flatten().copied());
         let indirect = read.iter().filter_map(|rel| tables.get(rel)).flatten();
         let direct = read.iter().filter(|rel| program.relation(**rel).is_table());
         let all: BTreeSet<RelId> = direct.chain(indirect).copied().collect();

@@ -22,6 +22,14 @@ pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &
         .collect()
 }
 
+/// The terms of a body without the one at a position.
+pub(super) fn other_terms(body: &[Term], at: usize) -> Vec<&Term> {
+    body.iter()
+        .take(at)
+        .chain(body.iter().skip(at + 1))
+        .collect()
+}
+
 /// Orders terms greedily by cost. Fails if a term's inputs can never be bound.
 pub fn order_terms<'a>(
     program: &Program,

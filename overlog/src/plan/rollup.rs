@@ -15,6 +15,7 @@ use crate::ir::{
 };
 use crate::plan::graph::reads;
 use crate::plan::lag::{is_infallible_term, magnitude};
+use crate::plan::order::other_terms;
 use crate::visit::{term_vars, vars_of};
 use std::collections::BTreeSet;
 
@@ -61,12 +62,11 @@ impl<'a> Rollup<'a> {
             && (rest.iter()).all(|term| is_infallible_term(rule, term) && !mentions(term, top))
             && (rest.iter()).any(|term| positive(term).is_some() && mentions(term, node))
             && sums_by(program, rule, &rest, top);
-        let others = rule.body.iter().enumerate().filter(|(i, _)| *i != at);
         is_valid.then(|| Rollup {
             rule,
             closure: atom.rel,
             parents,
-            terms: others.map(|(_, term)| term).collect(),
+            terms: other_terms(&rule.body, at),
             node,
         })
     }

@@ -8,6 +8,7 @@ use crate::plan::operands::bound_columns;
 use crate::plan::order::{self, order_terms};
 use crate::plan::triggers::Triggers;
 use crate::plan::{EventRule, Indexes, Planner, Strata, graph, guards, lag};
+use crate::visit::atom_vars;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The planned event rules of a program.
@@ -69,11 +70,7 @@ impl Schedule {
             }
             plans.push(plan);
         }
-        let mut read = BTreeSet::new();
-        program
-            .rules
-            .iter()
-            .for_each(|r| graph::reads(&r.body, &mut read));
+        let read = graph::read_by(&program.rules);
         let sys = |name: &str| program.find(name).filter(|r| read.contains(r));
         let schedule = Schedule {
             triggers: Triggers::new(&plans, &strata, &of_component),
@@ -139,8 +136,7 @@ fn edges(program: &Program, read: &BTreeSet<RelId>) -> BTreeMap<RelId, Vec<(RelI
 fn edge_tables(program: &Program) -> BTreeMap<RelId, BTreeSet<Vec<RelId>>> {
     let mut all: BTreeMap<RelId, BTreeSet<Vec<RelId>>> = BTreeMap::new();
     for rule in &program.rules {
-        let mut read = BTreeSet::new();
-        graph::reads(&rule.body, &mut read);
+        let mut read = graph::read_by([rule]);
         read.retain(|rel| matches!(program.relation(*rel).kind, RelKind::Edge { .. }));
         for edge in read {
             let tables = guards::tables(program, rule);
@@ -184,16 +180,8 @@ fn needs(program: &Program) -> Result<Needs, RunError> {
     let mut needs = Needs::new();
     for (_, rule) in event_rules(program) {
         for (at, atom) in order::positive_events(program, &rule.body) {
-            let mut bound = BTreeSet::new();
-            let driver = Term::Atom(atom.clone());
-            order::binds(&driver, &mut bound);
-            let rest: Vec<&Term> = rule
-                .body
-                .iter()
-                .enumerate()
-                .filter(|(i, _)| *i != at)
-                .map(|(_, t)| t)
-                .collect();
+            let mut bound = atom_vars(atom).collect();
+            let rest = order::other_terms(&rule.body, at);
             note(program, rule, &rest, &mut bound, &mut needs)?;
             note_delete(rule, &mut needs);
         }
@@ -240,14 +228,8 @@ fn note(
         match term {
             Term::Atom(a) | Term::Not(a) => note_atom(program, a, bound, terms, needs),
             Term::Agg { body, .. } => {
-                let mut inner = bound.clone();
-                note(
-                    program,
-                    rule,
-                    &body.iter().collect::<Vec<_>>(),
-                    &mut inner,
-                    needs,
-                )?;
+                let terms = Vec::from_iter(body);
+                note(program, rule, &terms, &mut bound.clone(), needs)?;
             }
             _ => {}
         }

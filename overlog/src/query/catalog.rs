@@ -1,9 +1,10 @@
 //! The definitions of the views that a query evaluates itself, and what is known about their keys.
 
-use super::clause::{Clause, Vars, atom_vars, atoms, can_run, column_of, exposed, is_known, size};
+use super::clause::{Clause, Vars, atom_vars, atoms, can_run, exposed, is_known, size};
 use crate::functions::{EvalError, Function};
-use crate::ir::{Arg, Expr, FnId, HeadArg, Lattice, Program, RelId, Rule, Term, Type};
+use crate::ir::{Expr, FnId, HeadArg, Lattice, Program, RelId, Rule, Term, Type};
 use crate::packed::Row;
+use crate::plan::demand::passes_on;
 use crate::plan::graph::{Strata, reads, view_strata};
 use crate::plan::order::binds;
 use crate::prepared::QUERY_PART;
@@ -293,17 +294,7 @@ pub(super) fn relations(body: &[Term]) -> BTreeSet<RelId> {
 
 /// A value for the column must narrow a lookup in every rule, and recursion must pass it through unchanged.
 fn is_demandable(rel: RelId, view: &View, column: usize) -> bool {
-    let narrows = |clause: &Rc<Clause>| {
-        let mut recursive = atoms(&clause.body).filter(|atom| atom.rel == rel);
-        match clause.head.get(column) {
-            Some(HeadArg::Expr(Expr::Var(var))) => {
-                atoms(&clause.body).any(|atom| column_of(atom, *var).is_some())
-                    && recursive
-                        .all(|atom| matches!(atom.args.get(column), Some(Arg::Var(v)) if v == var))
-            }
-            _ => false,
-        }
-    };
+    let narrows = |clause: &Rc<Clause>| passes_on(rel, &clause.head, &clause.body, column);
     let merges = view.merges.get(column).is_some_and(Option::is_some);
     view.component.len() == 1
         && !merges

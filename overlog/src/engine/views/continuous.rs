@@ -13,10 +13,10 @@ use crate::engine::tables::Rows;
 use crate::ir::RelId;
 use crate::plan::Indexes;
 use crate::plan::continuous::Plan;
-use crate::plan::graph::reads;
+use crate::plan::graph::read_by;
 use crate::plan::projections::Projection;
 use differential_dataflow::AsCollection;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::generic::Operator;
@@ -38,8 +38,7 @@ pub(crate) fn render_continuous<'scope>(
         ..Builder::new(scope, known, import, sink)
     };
     for (members, is_recursive) in &plan.components {
-        let mut outside = BTreeSet::new();
-        rules_of(&plan.program, members).for_each(|rule| reads(&rule.body, &mut outside));
+        let outside = read_by(rules_of(&plan.program, members));
         for (rel, projection) in plan
             .projections
             .iter()
