@@ -3,8 +3,8 @@
 use crate::eval::{Slots, eval_into};
 use crate::exact_sum::ExactSum;
 use crate::functions::{EvalError, Function};
-use crate::ir::{AggOp, Aggregate, Expr};
-use crate::packed;
+use crate::ir::{AggOp, Aggregate, Expr, HeadArg};
+use crate::packed::{self, Row};
 use crate::value::Value;
 use hashbrown::HashSet;
 use std::collections::BTreeSet;
@@ -256,6 +256,48 @@ impl Acc {
         }
         Ok(Some(out))
     }
+}
+
+/// The aggregates of a head.
+pub(crate) fn aggregates(head: &[HeadArg]) -> impl Iterator<Item = &Aggregate> {
+    head.iter().filter_map(|arg| match arg {
+        HeadArg::Agg(agg) => Some(agg),
+        _ => None,
+    })
+}
+
+/// The expressions of a head that form the key of a group.
+pub(crate) fn group_key(head: &[HeadArg]) -> impl Iterator<Item = &Expr> {
+    head.iter().filter_map(|arg| match arg {
+        HeadArg::Expr(e) | HeadArg::Add(e) => Some(e),
+        _ => None,
+    })
+}
+
+/// The values of a group's aggregates, or `None` if one is undefined.
+pub(crate) fn finish(accs: Vec<Acc>) -> Result<Option<Row>, EvalError> {
+    let mut out = Vec::new();
+    for acc in accs {
+        match acc.finish()? {
+            Some(bytes) => out.extend_from_slice(&bytes),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(Row::from_bytes(out)))
+}
+
+/// Each column of a head, from the key of a group and the values of its aggregates. A wildcard has no value.
+pub(crate) fn head_columns<'a>(
+    head: &[HeadArg],
+    key: &'a [u8],
+    results: &'a [u8],
+) -> impl Iterator<Item = Option<&'a [u8]>> {
+    let (mut key, mut results) = (packed::ListItems(key), packed::ListItems(results));
+    head.iter().map(move |arg| match arg {
+        HeadArg::Expr(_) | HeadArg::Add(_) => key.next(),
+        HeadArg::Agg(_) => results.next(),
+        HeadArg::Any => None,
+    })
 }
 
 fn truncate(items: &mut BTreeSet<Vec<u8>>, limit: usize, greatest: bool) {

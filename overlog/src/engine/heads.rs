@@ -1,11 +1,11 @@
 //! Evaluates the heads of event rules and collects their rows.
 
-use crate::engine::agg::{Acc, Arguments};
+use crate::engine::agg::{Acc, Arguments, aggregates, finish, group_key, head_columns};
 use crate::engine::events::{Columns, RowBuf};
 use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::tables::{check_column, columns_of};
 use crate::eval::{Slots, eval_into};
-use crate::ir::{Action, HeadArg, Program, Rule};
+use crate::ir::{Action, Expr, HeadArg, Program, Rule};
 use crate::packed::Row;
 use crate::plan::{Body, Driven, EventRule};
 use hashbrown::HashMap;
@@ -130,10 +130,7 @@ fn delete(
     for (column, arg) in rule.head.args.iter().enumerate() {
         let HeadArg::Expr(e) = arg else { continue };
         let mut value = Vec::new();
-        if let Err(error) = eval_into(e, m.slots(), &program.functions, &mut value) {
-            return Ok(Err(error.0));
-        }
-        if let Err(message) = check_type(program, rule, column, &value) {
+        if let Err(message) = write_column(program, rule, m, (column, e), &mut value) {
             return Ok(Err(message));
         }
         m.set(first + column, &value);
@@ -154,14 +151,7 @@ fn key(program: &Program, rule: &Rule, m: &Machine, found: &mut RuleOutput) -> R
     let mut bytes = Vec::new();
     for column in &program.relation(rule.head.rel).keys {
         if let Some(HeadArg::Expr(e)) = rule.head.args.get(*column) {
-            let start = bytes.len();
-            eval_into(e, m.slots(), &program.functions, &mut bytes).map_err(|e| e.0)?;
-            check_type(
-                program,
-                rule,
-                *column,
-                bytes.get(start..).unwrap_or_default(),
-            )?;
+            write_column(program, rule, m, (*column, e), &mut bytes)?;
         }
     }
     found.keys.push(Row::from_bytes(bytes));
@@ -179,54 +169,76 @@ fn head(
     if plan.grouped {
         return group(program, rule, m, found);
     }
-    match rule.head.action {
-        Action::Update => {
-            let (key, sets) = update(program, rule, m)?;
-            found.sets.push((key, sets));
-        }
-        _ => {
-            let out = found.rows.writer();
-            let row = out.len();
-            for (column, arg) in rule.head.args.iter().enumerate() {
-                if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                    let start = out.len();
-                    eval_into(e, m.slots(), &program.functions, out).map_err(|e| e.0)?;
-                    if plan.unchecked.get(column) != Some(&true) {
-                        check_type(program, rule, column, out.get(start..).unwrap_or_default())?;
-                    }
-                }
-                found
-                    .ends
-                    .push(u32::try_from(out.len() - row).unwrap_or(u32::MAX));
-            }
-            found.rows.seal();
-        }
+    if rule.head.action == Action::Update {
+        return update(program, rule, values(program, rule, m), found);
     }
+    let out = found.rows.writer();
+    let row = out.len();
+    for (column, arg) in rule.head.args.iter().enumerate() {
+        if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
+            let start = out.len();
+            eval_into(e, m.slots(), &program.functions, out).map_err(|e| e.0)?;
+            if plan.unchecked.get(column) != Some(&true) {
+                check_type(program, rule, column, out.get(start..).unwrap_or_default())?;
+            }
+        }
+        found
+            .ends
+            .push(u32::try_from(out.len() - row).unwrap_or(u32::MAX));
+    }
+    found.rows.seal();
     Ok(())
 }
 
-fn update(program: &Program, rule: &Rule, m: &Machine) -> Result<(Row, Vec<NewValue>), String> {
-    let relation = program.relation(rule.head.rel);
-    let mut columns: Vec<Vec<u8>> = vec![Vec::new(); rule.head.args.len()];
-    let mut sets = Vec::new();
-    for (column, arg) in rule.head.args.iter().enumerate() {
-        let (e, add) = match arg {
-            HeadArg::Expr(e) => (e, false),
-            HeadArg::Add(e) => (e, true),
-            HeadArg::Any | HeadArg::Agg(_) => continue,
-        };
-        let mut value = Vec::new();
-        eval_into(e, m.slots(), &program.functions, &mut value).map_err(|e| e.0)?;
-        check_type(program, rule, column, &value)?;
-        if relation.keys.contains(&column) {
-            if let Some(c) = columns.get_mut(column) {
-                *c = value;
-            }
+/// Adds an update, from the values of its columns in ascending order.
+fn update(
+    program: &Program,
+    rule: &Rule,
+    values: impl Iterator<Item = Result<(usize, Vec<u8>), String>>,
+    found: &mut RuleOutput,
+) -> Result<(), String> {
+    let (mut key, mut sets) = (Vec::new(), Vec::new());
+    for value in values {
+        let (column, value) = value?;
+        if program.relation(rule.head.rel).keys.contains(&column) {
+            key.extend(value);
         } else {
+            let add = matches!(rule.head.args.get(column), Some(HeadArg::Add(_)));
             sets.push(NewValue { column, add, value });
         }
     }
-    Ok((key_row(relation.keys.as_slice(), &columns), sets))
+    found.sets.push((Row::from_bytes(key), sets));
+    Ok(())
+}
+
+/// Evaluates the columns of a head that have an expression, and checks their types.
+fn values(
+    program: &Program,
+    rule: &Rule,
+    m: &Machine,
+) -> impl Iterator<Item = Result<(usize, Vec<u8>), String>> {
+    let columns = rule.head.args.iter().enumerate();
+    columns.filter_map(move |(column, arg)| {
+        let (HeadArg::Expr(e) | HeadArg::Add(e)) = arg else {
+            return None;
+        };
+        let mut value = Vec::new();
+        let outcome = write_column(program, rule, m, (column, e), &mut value);
+        Some(outcome.map(|()| (column, value)))
+    })
+}
+
+/// Appends the value of a column of the head, and checks its type.
+fn write_column(
+    program: &Program,
+    rule: &Rule,
+    m: &Machine,
+    (column, e): (usize, &Expr),
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    let start = out.len();
+    eval_into(e, m.slots(), &program.functions, out).map_err(|e| e.0)?;
+    check_type(program, rule, column, out.get(start..).unwrap_or_default())
 }
 
 /// Reorders key columns from declaration order to the primary arrangement's order.
@@ -251,17 +263,6 @@ pub(crate) fn in_order(key: Row, keys: &[usize], order: &[usize]) -> Row {
     )
 }
 
-/// The key columns in declaration order.
-fn key_row(keys: &[usize], columns: &[Vec<u8>]) -> Row {
-    Row::from_bytes(
-        keys.iter()
-            .filter_map(|k| columns.get(*k))
-            .flatten()
-            .copied()
-            .collect(),
-    )
-}
-
 fn check_type(program: &Program, rule: &Rule, column: usize, value: &[u8]) -> Result<(), String> {
     check_column(program.relation(rule.head.rel), column, value)
 }
@@ -274,20 +275,10 @@ fn group(
 ) -> Result<(), String> {
     let key = &mut found.key;
     key.clear();
-    for arg in &rule.head.args {
-        if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-            eval_into(e, m.slots(), &program.functions, key).map_err(|e| e.0)?;
-        }
+    for e in group_key(&rule.head.args) {
+        eval_into(e, m.slots(), &program.functions, key).map_err(|e| e.0)?;
     }
-    let aggs = || {
-        rule.head.args.iter().filter_map(|a| {
-            if let HeadArg::Agg(agg) = a {
-                Some(agg)
-            } else {
-                None
-            }
-        })
-    };
+    let aggs = || aggregates(&rule.head.args);
     found
         .args
         .fill(aggs(), m.slots(), &program.functions)
@@ -308,41 +299,9 @@ fn group(
 pub(crate) fn finish_groups(program: &Program, rule: &Rule, found: &mut RuleOutput) {
     let mut groups = std::mem::take(&mut found.groups);
     for (key, accs) in groups.drain() {
-        let results: Result<Option<Vec<Vec<u8>>>, _> = accs.into_iter().map(Acc::finish).collect();
-        let results = match results {
-            Ok(Some(results)) => results,
-            Ok(None) => continue,
-            Err(error) => {
-                found.errors.insert(error.0);
-                continue;
-            }
-        };
-        let mut plain = columns_of(&key).into_iter();
-        let mut aggregated = results.iter().map(Vec::as_slice);
-        let columns: Vec<(&HeadArg, &[u8])> = rule
-            .head
-            .args
-            .iter()
-            .map(|arg| {
-                let value = match arg {
-                    HeadArg::Agg(_) => aggregated.next(),
-                    HeadArg::Any => None,
-                    HeadArg::Expr(_) | HeadArg::Add(_) => plain.next(),
-                };
-                (arg, value.unwrap_or_default())
-            })
-            .collect();
-        let mismatch = columns
-            .iter()
-            .enumerate()
-            .filter(|(_, (_, v))| !v.is_empty())
-            .find_map(|(c, (_, v))| check_type(program, rule, c, v).err());
-        if let Some(message) = mismatch {
+        if let Err(message) = finish_group(program, rule, &key, accs, found) {
             found.errors.insert(message);
-            continue;
         }
-        found.count += 1;
-        finish_group(program, rule, &columns, found);
     }
     found.groups = groups;
 }
@@ -350,27 +309,26 @@ pub(crate) fn finish_groups(program: &Program, rule: &Rule, found: &mut RuleOutp
 fn finish_group(
     program: &Program,
     rule: &Rule,
-    columns: &[(&HeadArg, &[u8])],
+    key: &[u8],
+    accs: Vec<Acc>,
     found: &mut RuleOutput,
-) {
-    if rule.head.action != Action::Update {
-        columns
-            .iter()
-            .for_each(|(_, v)| found.rows.writer().extend_from_slice(v));
-        found.rows.seal();
-        return;
+) -> Result<(), String> {
+    let Some(results) = finish(accs).map_err(|e| e.0)? else {
+        return Ok(());
+    };
+    let values = head_columns(&rule.head.args, key, results.as_bytes()).enumerate();
+    let values = Vec::from_iter(values.filter_map(|(column, value)| Some((column, value?))));
+    for (column, value) in &values {
+        check_type(program, rule, *column, value)?;
     }
-    let keys = &program.relation(rule.head.rel).keys;
-    let values: Vec<Vec<u8>> = columns.iter().map(|(_, v)| v.to_vec()).collect();
-    let sets = columns
-        .iter()
-        .enumerate()
-        .filter(|(c, (_, v))| !keys.contains(c) && !v.is_empty())
-        .map(|(column, (arg, v))| NewValue {
-            column,
-            add: matches!(arg, HeadArg::Add(_)),
-            value: v.to_vec(),
-        })
-        .collect();
-    found.sets.push((key_row(keys, &values), sets));
+    found.count += 1;
+    if rule.head.action == Action::Update {
+        let values = values.iter().map(|(column, v)| Ok((*column, v.to_vec())));
+        return update(program, rule, values, found);
+    }
+    for (_, value) in values {
+        found.rows.writer().extend_from_slice(value);
+    }
+    found.rows.seal();
+    Ok(())
 }

@@ -1,5 +1,6 @@
 //! Rules in the form that the query planner works on, and traversals of their variables.
 
+use crate::engine::agg::aggregates;
 use crate::ir::{Aggregate, Arg, Atom, Expr, HeadArg, RelId, Term, VarId};
 use crate::prepared::QUERY_RULE;
 use crate::visit::{visit_atoms, visit_head, visit_terms};
@@ -42,10 +43,7 @@ impl Clause {
     }
 
     pub fn aggregates(&self) -> impl Iterator<Item = &Aggregate> {
-        self.head.iter().filter_map(|arg| match arg {
-            HeadArg::Agg(agg) => Some(agg),
-            _ => None,
-        })
+        aggregates(&self.head)
     }
 
     /// The plain columns, followed by the arguments of all aggregates.

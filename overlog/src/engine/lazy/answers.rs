@@ -1,8 +1,8 @@
 //! Collects the rows that the head of an on-demand view's rule derives.
 
-use crate::engine::agg::{Acc, Arguments};
+use crate::engine::agg::{Acc, Arguments, aggregates, finish, group_key, head_columns};
 use crate::engine::interpreter::Machine;
-use crate::engine::tables::{check_row, columns_of};
+use crate::engine::tables::check_row;
 use crate::eval::eval_into;
 use crate::functions::{EvalError, Function};
 use crate::ir::{Aggregate, HeadArg, Relation, Rule};
@@ -17,13 +17,9 @@ pub struct HeadPlan {
 
 impl HeadPlan {
     pub fn new(rule: &Rule) -> HeadPlan {
-        let aggs = rule.head.args.iter().filter_map(|a| match a {
-            HeadArg::Agg(agg) => Some(agg.clone()),
-            _ => None,
-        });
         HeadPlan {
             columns: rule.head.args.clone(),
-            aggs: aggs.collect(),
+            aggs: aggregates(&rule.head.args).cloned().collect(),
         }
     }
 }
@@ -52,10 +48,8 @@ impl Answers {
         functions: &[Function],
     ) -> Result<(), EvalError> {
         self.group.clear();
-        for arg in &head.columns {
-            if let HeadArg::Expr(e) | HeadArg::Add(e) = arg {
-                eval_into(e, machine.slots(), functions, &mut self.group)?;
-            }
+        for e in group_key(&head.columns) {
+            eval_into(e, machine.slots(), functions, &mut self.group)?;
         }
         if head.aggs.is_empty() {
             check(relation, &self.group).map_err(EvalError)?;
@@ -91,20 +85,9 @@ impl Answers {
     /// Turns each group into a row.
     pub(super) fn finish(&mut self, head: &HeadPlan, relation: Option<&Relation>) {
         for (group, accs) in std::mem::take(&mut self.groups) {
-            let results: Result<Option<Vec<Vec<u8>>>, _> =
-                accs.into_iter().map(Acc::finish).collect();
-            if let Some(Some(results)) = self.note(results.map_err(|error| error.0)) {
-                let mut plain = columns_of(&group).into_iter();
-                let mut aggregated = results.iter().map(Vec::as_slice);
-                let mut out = Vec::new();
-                for arg in &head.columns {
-                    let value = if matches!(arg, HeadArg::Agg(_)) {
-                        aggregated.next()
-                    } else {
-                        plain.next()
-                    };
-                    out.extend_from_slice(value.unwrap_or_default());
-                }
+            if let Some(Some(results)) = self.note(finish(accs).map_err(|error| error.0)) {
+                let columns = head_columns(&head.columns, &group, results.as_bytes());
+                let out = Vec::from_iter(columns.flatten()).concat();
                 if self.note(check(relation, &out)).is_some() {
                     self.rows.push(Row::from_bytes(out));
                 }

@@ -7,11 +7,11 @@ use super::pattern::Pattern;
 use super::sink::Sink;
 use super::totals;
 use super::variables::{Vars, has_one_row};
-use crate::engine::agg::Acc;
+use crate::engine::agg::{Acc, aggregates, finish, group_key, head_columns};
 use crate::engine::spine::{Diff, RowArranged};
-use crate::engine::tables::{Rows, arrange_pairs, check_row, columns_of};
+use crate::engine::tables::{Rows, arrange_pairs, check_row};
 use crate::functions::EvalError;
-use crate::ir::{Aggregate, Expr, HeadArg, Rule, Term, VarId};
+use crate::ir::{Aggregate, Expr, Rule, Term, VarId};
 use crate::packed::{self, Row};
 use crate::plan::order::expr_vars;
 use differential_dataflow::AsCollection;
@@ -102,33 +102,17 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         rule: &Rule,
         b: Bindings<'scope, T>,
     ) -> Result<Rows<'scope, T>, Failed> {
-        let mut group = Vec::new();
-        let mut aggs = Vec::new();
-        // Where each column of the head comes from: the group or the aggregates.
-        let mut places = Vec::new();
-        for arg in &rule.head.args {
-            match arg {
-                HeadArg::Agg(agg) => {
-                    places.push((true, aggs.len()));
-                    aggs.push(agg.clone());
-                }
-                HeadArg::Expr(e) | HeadArg::Add(e) => {
-                    places.push((false, group.len()));
-                    group.push(e.clone());
-                }
-                HeadArg::Any => {}
-            }
-        }
+        let head = rule.head.args.clone();
+        let group = group_key(&head).cloned().collect();
+        let aggs = Vec::from_iter(aggregates(&head).cloned());
         if aggs.is_empty() {
             let rows = self.project_exprs(rule, b, group, Vec::new())?;
             return Ok(self.fitting(rule, rows.map(|(row, _)| row)));
         }
         let row = move |group: &[u8], results: &[u8]| {
-            let (group, results) = (columns_of(group), columns_of(results));
             let mut out = Vec::new();
-            for (from_aggs, at) in &places {
-                let side = if *from_aggs { &results } else { &group };
-                out.extend_from_slice(side.as_slice().get(*at)?);
+            for value in head_columns(&head, group, results) {
+                out.extend_from_slice(value?);
             }
             Some(Row::from_bytes(out))
         };
@@ -189,15 +173,4 @@ fn contribute(accs: &mut [Acc], aggs: &[Aggregate], vals: &[(&[u8], Diff)]) {
             }
         }
     }
-}
-
-fn finish(accs: Vec<Acc>) -> Result<Option<Row>, EvalError> {
-    let mut out = Vec::new();
-    for acc in accs {
-        match acc.finish()? {
-            Some(bytes) => out.extend_from_slice(&bytes),
-            None => return Ok(None),
-        }
-    }
-    Ok(Some(Row::from_bytes(out)))
 }

@@ -9,7 +9,7 @@ use super::body::{Bindings, Builder, Failed, Source};
 use super::forest::{Changes, Emit, Forest};
 use super::pattern::{Column, Pattern, Values, slot};
 use super::variables::{head_vars, width};
-use crate::engine::agg::int_total;
+use crate::engine::agg::{aggregates, int_total};
 use crate::engine::spine::{Batch, Diff, RowArranged, Tick};
 use crate::engine::statistics::count_state;
 use crate::engine::tables::Rows;
@@ -75,17 +75,14 @@ impl<'scope> Builder<'_, 'scope, Tick> {
         let bindings = self.body(rule, rollup.terms.iter().copied(), unit, &wanted)?;
         let matches = self.source(rule, bindings.source)?.inner;
         let (parents, edge) = self.parents(rule, table)?;
-        let sums = rule.head.args.iter().flat_map(|arg| match arg {
-            HeadArg::Agg(agg) => agg.args.as_slice(),
-            _ => &[],
-        });
+        let sums = Vec::from_iter(aggregates(&rule.head.args).flat_map(|agg| agg.args.clone()));
         let mut arguments = BTreeSet::new();
-        sums.clone().for_each(|sum| expr_vars(sum, &mut arguments));
+        sums.iter().for_each(|sum| expr_vars(sum, &mut arguments));
         let summands = Summands {
             pattern: bindings.pattern,
             width: width(rule),
             node: rollup.node,
-            sums: sums.cloned().collect(),
+            sums,
             arguments,
         };
         let (head, report) = (rule.head.args.clone(), self.reporter(rule));

@@ -1,6 +1,7 @@
 //! What a rule's variables allow a dataflow to leave out: values that nothing reads, and the removal of duplicates.
 
 use super::pattern::Pattern;
+use crate::engine::agg::{aggregates, group_key};
 use crate::ir::{Arg, Atom, Expr, HeadArg, Program, Rule, Term, Type, VarId};
 use crate::plan::order::expr_vars;
 use crate::plan::unchecked;
@@ -19,12 +20,10 @@ pub(super) fn width(rule: &Rule) -> usize {
 
 pub(super) fn head_vars(rule: &Rule) -> Vars {
     let mut vars = Vars::new();
-    for arg in &rule.head.args {
-        match arg {
-            HeadArg::Expr(e) | HeadArg::Add(e) => expr_vars(e, &mut vars),
-            HeadArg::Agg(agg) => agg.args.iter().for_each(|e| expr_vars(e, &mut vars)),
-            HeadArg::Any => {}
-        }
+    let head = &rule.head.args;
+    let arguments = aggregates(head).flat_map(|agg| &agg.args);
+    for e in group_key(head).chain(arguments) {
+        expr_vars(e, &mut vars);
     }
     vars
 }
@@ -59,13 +58,8 @@ pub(super) fn has_one_match(program: &Program, body: &[Term], given: &Vars) -> b
 }
 
 pub(super) fn derives_once(program: &Program, rule: &Rule) -> bool {
-    let args = rule.head.args.iter();
-    let exprs = args.clone().filter_map(|arg| match arg {
-        HeadArg::Expr(e) => Some(e),
-        _ => None,
-    });
-    args.clone().any(|arg| matches!(arg, HeadArg::Agg(_)))
-        || has_one_match(program, &rule.body, &plain_vars(exprs))
+    let given = plain_vars(group_key(&rule.head.args));
+    rule.head.is_grouped() || has_one_match(program, &rule.body, &given)
 }
 
 /// The head as a pattern, if it only copies constants and values that have the types of its columns.
