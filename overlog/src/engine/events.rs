@@ -274,13 +274,15 @@ impl<'a> Columns<'a> {
     /// A column's packed value.
     #[inline]
     pub fn get(&self, column: usize) -> &'a [u8] {
-        value(self.row, self.ends, column)
+        let (start, end) = self.span(column);
+        self.bytes(start, end)
     }
 
     /// Where a column starts and ends in the row.
     #[inline]
     pub fn span(&self, column: usize) -> (usize, usize) {
-        span(self.ends, column)
+        let end = |column| self.ends.get(column).copied().unwrap_or(u32::MAX) as usize;
+        (column.checked_sub(1).map_or(0, end), end(column))
     }
 
     /// A part of the row's bytes.
@@ -288,22 +290,6 @@ impl<'a> Columns<'a> {
     pub fn bytes(&self, from: usize, to: usize) -> &'a [u8] {
         self.row.get(from..to).unwrap_or_default()
     }
-}
-
-#[inline]
-fn value<'a>(row: &'a [u8], ends: &[u32], column: usize) -> &'a [u8] {
-    let (start, end) = span(ends, column);
-    row.get(start..end).unwrap_or_default()
-}
-
-#[inline]
-fn span(ends: &[u32], column: usize) -> (usize, usize) {
-    let start = match column.checked_sub(1) {
-        None => 0,
-        Some(before) => ends.get(before).copied().unwrap_or(u32::MAX) as usize,
-    };
-    let end = ends.get(column).copied().unwrap_or(u32::MAX) as usize;
-    (start, end)
 }
 
 impl HashIndex {

@@ -4,6 +4,7 @@
 
 use super::collections::{Log, Map, project};
 use super::meter::Meter;
+use crate::engine::events::RowBuf;
 use crate::engine::index::{Cursor, Snapshot};
 use crate::engine::tables::{end_of, restore_order};
 use crate::engine::write_buffer::Point;
@@ -324,9 +325,8 @@ pub(super) struct Reader {
     /// Its seek holds the prefix and the range, also for an index in memory.
     pub cursor: Cursor,
     source: Source,
-    /// Rows copied from an index in memory, and their ends.
-    buffer: Vec<u8>,
-    ends: Vec<usize>,
+    /// Rows copied from an index in memory.
+    buffer: RowBuf,
     /// The number of buffered rows that have been returned.
     taken: usize,
 }
@@ -362,7 +362,7 @@ impl Reader {
             version,
             Some([&seek.prefix, low].concat()),
         );
-        self.ends.clear();
+        self.buffer.clear();
         self.taken = 0;
     }
 
@@ -383,7 +383,7 @@ impl Reader {
                 None => Next::End,
             };
         }
-        if self.taken < self.ends.len() {
+        if self.taken < self.buffer.len() {
             self.taken += 1;
             return Next::Row;
         }
@@ -398,7 +398,6 @@ impl Reader {
             return Next::End;
         };
         self.buffer.clear();
-        self.ends.clear();
         self.taken = 0;
         let seek = self.cursor.seek_mut();
         let within = |row: &[u8]| match (row.strip_prefix(seek.prefix.as_slice()), &seek.high) {
@@ -408,7 +407,7 @@ impl Reader {
         let rows = index.rows.borrow();
         let rows = rows.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
         for (seen, (row, entry)) in rows.take_while(|(row, _)| within(row)).enumerate() {
-            if seen == BUFFERED || self.buffer.len() > 1 << 16 {
+            if seen == BUFFERED || self.buffer.writer().len() > 1 << 16 {
                 *from = Some(row.to_vec());
                 break;
             }
@@ -417,8 +416,7 @@ impl Reader {
             } else {
                 entry.count > 0
             } {
-                self.buffer.extend_from_slice(row);
-                self.ends.push(self.buffer.len());
+                self.buffer.push(row);
             }
         }
         Next::Skip
@@ -430,13 +428,6 @@ impl Reader {
         if let Source::Arranged(snapshot) = &self.source {
             return self.cursor.row(snapshot);
         }
-        let end = |back| {
-            self.taken
-                .checked_sub(back)
-                .and_then(|at| self.ends.get(at))
-                .copied()
-                .unwrap_or(0)
-        };
-        (self.buffer.get(end(2)..end(1)).unwrap_or_default(), &[])
+        (self.buffer.get(self.taken.saturating_sub(1)), &[])
     }
 }
