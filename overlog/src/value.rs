@@ -96,16 +96,22 @@ impl Value {
         }
     }
 
-    fn rank(&self) -> u8 {
+    /// Its type, which is never `Any`.
+    pub(crate) fn ty(&self) -> Type {
         match self {
-            Value::Bool(_) => 0,
-            Value::Int(_) => 1,
-            Value::Float(_) => 2,
-            Value::Str(_) => 3,
-            Value::Bytes(_) => 4,
-            Value::Addr(_) => 5,
-            Value::List(_) => 6,
+            Value::Bool(_) => Type::Bool,
+            Value::Int(_) => Type::Int,
+            Value::Float(_) => Type::Float,
+            Value::Str(_) => Type::Str,
+            Value::Bytes(_) => Type::Bytes,
+            Value::Addr(_) => Type::Addr,
+            Value::List(_) => Type::List,
         }
+    }
+
+    /// Types are declared in the order of their values.
+    fn rank(&self) -> u8 {
+        self.ty() as u8
     }
 }
 
@@ -255,16 +261,7 @@ pub enum Type {
 impl Type {
     /// Whether a value has this type.
     pub fn admits(self, value: &Value) -> bool {
-        match self {
-            Type::Any => true,
-            Type::Bool => matches!(value, Value::Bool(_)),
-            Type::Int => matches!(value, Value::Int(_)),
-            Type::Float => matches!(value, Value::Float(_)),
-            Type::Str => matches!(value, Value::Str(_)),
-            Type::Bytes => matches!(value, Value::Bytes(_)),
-            Type::Addr => matches!(value, Value::Addr(_)),
-            Type::List => matches!(value, Value::List(_)),
-        }
+        self == Type::Any || self == value.ty()
     }
 
     /// Its name in the language.

@@ -170,7 +170,7 @@ impl Checker<'_> {
             if let Some(named) = b.named_column(rel, at) {
                 b.fit_value(&value, named, &arg.span);
             }
-            b.c.note_type(rel, at, super::types::of(&value), None);
+            b.c.note_type(rel, at, value.ty(), None);
             if column.ty.admits(&value) {
                 row.push(if column.lattice == Some(Lattice::Set) {
                     as_set(value)
@@ -186,8 +186,7 @@ impl Checker<'_> {
                     named(&value)
                 );
                 let mut diag = Diagnostic::error(code::TYPE_OF_ARGUMENT, &arg.span, message);
-                diag.hint = super::types::conversion(super::types::of(&value), column.ty)
-                    .map(str::to_owned);
+                diag.hint = super::types::conversion(value.ty(), column.ty).map(str::to_owned);
                 b.c.report(diag);
             }
         }

@@ -150,7 +150,7 @@ impl Builder<'_, '_> {
     /// The type of an expression, `Any` where it is not known.
     pub(super) fn type_of(&mut self, e: &RExpr, report: bool) -> Type {
         match &e.kind {
-            RKind::Const(value) => of(value),
+            RKind::Const(value) => value.ty(),
             RKind::Var(v) => self.vars.get(v.0 as usize).map_or(Type::Any, |v| v.ty),
             RKind::Bad => Type::Any,
             RKind::Unary(op, x) => {
@@ -391,24 +391,9 @@ impl RExpr {
     }
 }
 
-pub(super) fn of(value: &Value) -> Type {
-    let all = [
-        Type::Bool,
-        Type::Int,
-        Type::Float,
-        Type::Str,
-        Type::Bytes,
-        Type::Addr,
-        Type::List,
-    ];
-    all.into_iter()
-        .find(|t| t.admits(value))
-        .unwrap_or(Type::Any)
-}
-
 /// A value with its type, for messages.
 pub(super) fn named(value: &Value) -> String {
-    format!("{} {}", of(value).name(), crate::value::abbreviated(value))
+    format!("{} {}", value.ty().name(), crate::value::abbreviated(value))
 }
 
 /// A hint on converting between two types.

@@ -238,7 +238,7 @@ fn conversions() -> Vec<Function> {
             _ => wrong("bytes"),
         }),
         Function::new("typeof", &[Any], Str, |a| match a {
-            [x] => Ok(Value::str(type_of(x).name())),
+            [x] => Ok(Value::str(x.ty().name())),
             _ => wrong("typeof"),
         }),
     ]
@@ -377,11 +377,4 @@ fn hash(args: &[Value]) -> i64 {
         state = (state ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     }
     i64::try_from(state & (u64::MAX >> 1)).unwrap_or(0)
-}
-
-fn type_of(x: &Value) -> crate::ir::Type {
-    [Bool, Int, Float, Str, Bytes, Addr, List]
-        .into_iter()
-        .find(|t| t.admits(x))
-        .unwrap_or(Any)
 }
