@@ -159,6 +159,20 @@ pub struct Rule {
     pub span: Span,
 }
 
+impl Rule {
+    /// A rule without a name or a modifier.
+    pub(crate) fn plain(head: Atom, body: Vec<Term>, span: &Span) -> Rule {
+        Rule {
+            name: None,
+            bare_name: false,
+            modifier: Modifier::None,
+            head,
+            body,
+            span: span.clone(),
+        }
+    }
+}
+
 /// A relation with arguments.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
@@ -170,6 +184,22 @@ pub struct Atom {
     pub span: Span,
 }
 
+impl Atom {
+    pub(crate) fn new(rel: Ident, args: Vec<Arg>, span: &Span) -> Atom {
+        Atom {
+            rel,
+            edge: None,
+            args,
+            span: span.clone(),
+        }
+    }
+
+    /// The arguments that are expressions.
+    pub(crate) fn exprs(&self) -> impl Iterator<Item = &Expr> {
+        self.args.iter().filter_map(Arg::expr)
+    }
+}
+
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Arg {
@@ -178,6 +208,30 @@ pub struct Arg {
     pub at: bool,
     pub value: ArgValue,
     pub span: Span,
+}
+
+impl Arg {
+    /// An argument without a name or an `@`.
+    pub(crate) fn plain(value: ArgValue, span: &Span) -> Arg {
+        Arg {
+            name: None,
+            at: false,
+            value,
+            span: span.clone(),
+        }
+    }
+
+    pub(crate) fn expr(&self) -> Option<&Expr> {
+        match &self.value {
+            ArgValue::Expr(e) => Some(e),
+            _ => None,
+        }
+    }
+
+    /// The name of the variable, if the argument is just that.
+    pub(crate) fn variable(&self) -> Option<&str> {
+        self.expr()?.variable()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -262,6 +316,14 @@ pub enum ExprKind {
 }
 
 impl Expr {
+    /// The name of the variable, if the expression is just that.
+    pub(crate) fn variable(&self) -> Option<&str> {
+        match &self.kind {
+            ExprKind::Var(name) => Some(name),
+            _ => None,
+        }
+    }
+
     pub fn children(&self) -> Vec<&Expr> {
         use ExprKind as K;
         match &self.kind {

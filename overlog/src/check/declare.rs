@@ -424,17 +424,8 @@ impl Checker<'_> {
         }
         let mut columns: Vec<Column> = Vec::new();
         for (at, arg) in args.iter().enumerate() {
-            let named = match (&arg.name, &arg.value) {
-                (Some(name), _) => Some(name.text.clone()),
-                (
-                    None,
-                    ast::ArgValue::Expr(ast::Expr {
-                        kind: ast::ExprKind::Var(name),
-                        ..
-                    }),
-                ) => Some(name.clone()),
-                _ => None,
-            };
+            let label = arg.name.as_ref().map(|name| name.text.as_str());
+            let named = label.or(arg.variable()).map(str::to_owned);
             let fresh = named.filter(|n| columns.iter().all(|c| c.name != *n));
             let name = fresh.unwrap_or_else(|| format!("c{at}"));
             columns.push(Column {
@@ -460,13 +451,13 @@ impl Checker<'_> {
     }
 
     pub(super) fn reads_event(&self, body: &[Term]) -> bool {
-        body.iter().any(|term| match term {
-            Term::Atom(atom) => {
-                let known = self.names.get(&atom.rel.text);
-                atom.edge.is_some() || known.is_some_and(|id| self.relation(*id).is_event())
-            }
-            _ => false,
-        })
+        body.iter()
+            .any(|term| matches!(term, Term::Atom(atom) if self.is_event(atom)))
+    }
+
+    pub(super) fn is_event(&self, atom: &ast::Atom) -> bool {
+        let known = self.names.get(&atom.rel.text);
+        atom.edge.is_some() || known.is_some_and(|id| self.relation(*id).is_event())
     }
 
     /// The `define` relations that are views, because a local rule without an event derives them.
@@ -538,14 +529,7 @@ impl Checker<'_> {
             return Vec::new();
         };
         let mut atoms = Vec::from([&rule.head]);
-        let mut todo: Vec<&Term> = rule.body.iter().collect();
-        while let Some(term) = todo.pop() {
-            match term {
-                Term::Atom(atom) | Term::Not(atom) => atoms.push(atom),
-                Term::Agg { body, .. } => todo.extend(body),
-                _ => {}
-            }
-        }
+        add_atoms(rule.body.iter().collect(), &mut atoms);
         let mut groups: BTreeMap<&str, Vec<(RelId, usize)>> = BTreeMap::new();
         for atom in atoms {
             let Some(rel) = self.names.get(&atom.rel.text) else {
@@ -557,11 +541,7 @@ impl Checker<'_> {
                 .enumerate()
                 .filter(|(_, a)| a.name.is_none())
             {
-                if let ast::ArgValue::Expr(ast::Expr {
-                    kind: ast::ExprKind::Var(name),
-                    ..
-                }) = &arg.value
-                {
+                if let Some(name) = arg.variable() {
                     groups.entry(name).or_default().push((*rel, at));
                 }
             }
@@ -617,13 +597,7 @@ fn location_marks(items: &[Item]) -> Marks<'_> {
             _ => {}
         }
     }
-    while let Some(term) = todo.pop() {
-        match term {
-            Term::Atom(atom) | Term::Not(atom) => atoms.push(atom),
-            Term::Agg { body, .. } => todo.extend(body),
-            _ => {}
-        }
-    }
+    add_atoms(todo, &mut atoms);
     for atom in atoms {
         for (at, arg) in atom
             .args
@@ -640,17 +614,22 @@ fn location_marks(items: &[Item]) -> Marks<'_> {
     marks
 }
 
+/// Adds the atoms of some terms, also negated and nested ones, from the last to the first.
+fn add_atoms<'t>(mut todo: Vec<&'t Term>, atoms: &mut Vec<&'t ast::Atom>) {
+    while let Some(term) = todo.pop() {
+        match term {
+            Term::Atom(atom) | Term::Not(atom) => atoms.push(atom),
+            Term::Agg { body, .. } => todo.extend(body),
+            _ => {}
+        }
+    }
+}
+
 /// Whether the `@` marks give the head a different location than the body.
 fn leaves_node(rule: &ast::Rule) -> bool {
     fn location(atom: &ast::Atom) -> Option<&str> {
         let arg = atom.args.iter().find(|a| a.at)?;
-        match &arg.value {
-            ast::ArgValue::Expr(ast::Expr {
-                kind: ast::ExprKind::Var(name),
-                ..
-            }) => Some(name),
-            _ => Some(""),
-        }
+        Some(arg.variable().unwrap_or_default())
     }
     let Some(head) = location(&rule.head) else {
         return false;

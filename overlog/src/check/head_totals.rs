@@ -28,8 +28,7 @@ fn has_aggregate(e: &Expr) -> bool {
 
 /// Changes the rule to read a helper with this name, and returns the helper.
 fn split(rule: &mut Rule, name: String) -> Option<Item> {
-    let computes = |arg: &Arg| matches!(&arg.value, ArgValue::Expr(e) if has_aggregate(e));
-    if !rule.head.args.iter().any(computes) {
+    if !rule.head.exprs().any(has_aggregate) {
         return None;
     }
     let mut columns = Columns::default();
@@ -40,12 +39,8 @@ fn split(rule: &mut Rule, name: String) -> Option<Item> {
             ArgValue::Expr(e) | ArgValue::Add(e) => columns.add(arg.value.clone(), &e.span),
         });
     }
-    let atom = |args| Atom {
-        rel: Ident::new(name.clone(), rule.head.rel.span.clone()),
-        edge: None,
-        args,
-        span: rule.head.span.clone(),
-    };
+    let rel = Ident::new(name, rule.head.rel.span.clone());
+    let atom = |args| Atom::new(rel.clone(), args, &rule.head.span);
     let (head, reader) = (atom(columns.computed), atom(columns.read));
     Some(Item::Rule(Rule {
         name: None,
@@ -69,12 +64,7 @@ impl Columns {
             ArgValue::Expr(e) if matches!(e.kind, ExprKind::Var(_)) => e.clone(),
             _ => Expr::new(ExprKind::Var(format!("_total.{}", self.read.len())), span),
         };
-        let arg = |value| Arg {
-            name: None,
-            at: false,
-            value,
-            span: span.clone(),
-        };
+        let arg = |value| Arg::plain(value, span);
         self.computed.push(arg(value));
         self.read.push(arg(ArgValue::Expr(var.clone())));
         var

@@ -51,7 +51,7 @@ impl Builder<'_, '_> {
         for term in out.iter_mut().filter(|term| has_list(term)) {
             match term.to_mut() {
                 Term::Atom(atom) if self.as_test(atom).is_none() => {
-                    let place = match self.is_event(atom) {
+                    let place = match self.c.is_event(atom) {
                         true => Place::Given,
                         false => Place::Table,
                     };
@@ -81,24 +81,17 @@ impl Builder<'_, '_> {
         out
     }
 
-    fn is_event(&self, atom: &ast::Atom) -> bool {
-        let rel = self.c.names.get(&atom.rel.text);
-        atom.edge.is_some() || rel.is_some_and(|rel| self.c.relation(*rel).is_event())
-    }
-
     fn known(&self, terms: &[Term]) -> Known {
         let mut known = Known::default();
         for term in terms {
             match term {
-                Term::Atom(atom) if self.is_event(atom) => {
+                Term::Atom(atom) if self.c.is_event(atom) => {
                     let (mut plain, mut all) = (BTreeSet::new(), BTreeSet::new());
-                    for arg in &atom.args {
-                        if let ArgValue::Expr(e) = &arg.value {
-                            plain.extend(variable(e));
-                            variables(e, &mut |name, _| {
-                                all.insert(name.to_owned());
-                            });
-                        }
+                    for e in atom.exprs() {
+                        plain.extend(e.variable().map(str::to_owned));
+                        variables(e, &mut |name, _| {
+                            all.insert(name.to_owned());
+                        });
                     }
                     known.events.push(plain);
                     known.patterns.push(all);
@@ -107,7 +100,7 @@ impl Builder<'_, '_> {
                     known.assigned.insert(var.text.clone());
                 }
                 Term::Unnest { pos, item, .. } => {
-                    known.assigned.extend(variable(item));
+                    known.assigned.extend(item.variable().map(str::to_owned));
                     known.assigned.extend(pos.iter().map(|p| p.text.clone()));
                 }
                 _ => {}
@@ -165,10 +158,7 @@ impl Builder<'_, '_> {
 
     /// Lowers `pattern := e`. If the left side is a plain value, `e` is an inlined parameter that takes that value.
     pub(super) fn matching(&mut self, pattern: &Expr, e: &Expr, out: &mut Vec<RTerm>) {
-        let var = match &e.kind {
-            ExprKind::Var(name) => self.lookup(name, &e.span),
-            _ => None,
-        };
+        let var = e.variable().and_then(|name| self.lookup(name, &e.span));
         let ExprKind::Pattern(pattern, both) = &pattern.kind else {
             let value = self.expr(pattern);
             return match var {
@@ -341,10 +331,7 @@ fn binary(op: BinaryOp, a: RExpr, b: RExpr) -> RExpr {
 fn has_list(term: &Term) -> bool {
     let list = |e: &Expr| is_list(e) || is_pattern(e);
     match term {
-        Term::Atom(atom) | Term::Not(atom) => atom
-            .args
-            .iter()
-            .any(|arg| matches!(&arg.value, ArgValue::Expr(e) if list(e))),
+        Term::Atom(atom) | Term::Not(atom) => atom.exprs().any(list),
         Term::Unnest { item, .. } => list(item),
         Term::Match(..) => true,
         _ => false,
@@ -362,15 +349,8 @@ pub(super) fn variables(e: &Expr, add: &mut dyn FnMut(&str, &Span)) {
     }
 }
 
-fn variable(e: &Expr) -> Option<String> {
-    match &e.kind {
-        ExprKind::Var(name) => Some(name.clone()),
-        _ => None,
-    }
-}
-
 fn all_variables(e: &Expr, out: &mut BTreeSet<String>) {
-    out.extend(variable(e));
+    out.extend(e.variable().map(str::to_owned));
     e.children().into_iter().for_each(|x| all_variables(x, out));
 }
 

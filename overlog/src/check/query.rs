@@ -4,7 +4,7 @@ use super::expand::Expander;
 use super::patterns::variables;
 use super::scope::{Builder, is_list};
 use super::{Checker, CompileOptions, RelationInfo};
-use crate::ast::{self, ArgValue, ExprKind, Ident, Modifier, Term};
+use crate::ast::{self, ArgValue, ExprKind, Ident, Term};
 use crate::diag::{Diagnostics, Severity, code, sort};
 use crate::functions::Function;
 use crate::ir::{self, Action, Head, Program, RelId, RelKind, Source, Span};
@@ -201,12 +201,6 @@ impl<'a> Checker<'a> {
                 .map(|arg| arg.cloned())
                 .collect::<Vec<_>>()
         };
-        let plain = |name: String, span: &Span| ast::Arg {
-            name: None,
-            at: false,
-            value: ArgValue::Expr(ast::Expr::new(ExprKind::Var(name), span)),
-            span: span.clone(),
-        };
         let mut head = Vec::new();
         let mut body = Vec::new();
         let mut patterns = Vec::new();
@@ -219,27 +213,23 @@ impl<'a> Checker<'a> {
                 .and_then(|arg| Some(arg.name.as_ref()?.text.clone()));
             let alias = self.program.alias(rel, Some(at)).filter(|_| is_released);
             let text = label.unwrap_or_else(|| alias.unwrap_or(&column.name).to_owned());
-            let given = match arg.as_ref().map(|a| &a.value) {
-                Some(ArgValue::Expr(e)) if is_list(e) => {
-                    let whole = plain(format!("$_{}", column.name), span);
-                    if let ArgValue::Expr(var) = &whole.value {
-                        patterns.push(Term::Match(e.clone(), var.clone()));
-                    }
+            let whole = variable(format!("$_{}", column.name), span);
+            let is_wildcard =
+                |arg: &ast::Arg| arg.expr().is_some_and(|e| matches!(e.kind, ExprKind::Any));
+            let given = match arg.filter(|arg| !is_wildcard(arg)) {
+                Some(ast::Arg {
+                    value: ArgValue::Expr(e),
+                    ..
+                }) if is_list(&e) => {
+                    patterns.extend(whole.expr().map(|var| Term::Match(e, var.clone())));
                     whole
                 }
-                None
-                | Some(ArgValue::Expr(ast::Expr {
-                    kind: ExprKind::Any,
-                    ..
-                })) => plain(format!("$_{}", column.name), span),
-                _ => arg.map_or_else(
-                    || plain(String::new(), span),
-                    |a| ast::Arg { name: None, ..a },
-                ),
+                Some(arg) => ast::Arg { name: None, ..arg },
+                None => whole,
             };
             // The column names of an undeclared helper are guesses, so the query's variables take precedence.
-            let own_name = self.info(rel).inferred
-                && matches!(&given.value, ArgValue::Expr(e) if matches!(&e.kind, ExprKind::Var(v) if !v.starts_with('$')));
+            let own_name =
+                self.info(rel).inferred && given.variable().is_some_and(|v| !v.starts_with('$'));
             let name = Ident::new(text, span.clone());
             head.push(ast::Arg {
                 name: (!own_name).then_some(name),
@@ -249,36 +239,17 @@ impl<'a> Checker<'a> {
         }
         atom.args = body;
         patterns.push(Term::Atom(atom.clone()));
-        let head = ast::Atom {
-            rel: atom.rel.clone(),
-            edge: None,
-            args: head,
-            span: span.clone(),
-        };
-        let modifier = Modifier::None;
-        Some(ast::Rule {
-            name: None,
-            bare_name: false,
-            modifier,
-            head,
-            body: patterns,
-            span: span.clone(),
-        })
+        let head = ast::Atom::new(atom.rel, head, span);
+        Some(ast::Rule::plain(head, patterns, span))
     }
 
     pub(super) fn answer_columns(&mut self, args: &[ast::Arg]) -> Vec<String> {
         let mut columns: Vec<String> = Vec::new();
         for (at, arg) in args.iter().enumerate() {
-            let name = match (&arg.name, &arg.value) {
+            let name = match (&arg.name, arg.variable()) {
                 (Some(name), _) => name.text.clone(),
-                (
-                    None,
-                    ArgValue::Expr(ast::Expr {
-                        kind: ExprKind::Var(name),
-                        ..
-                    }),
-                ) if !name.contains('.') => name.clone(),
-                (None, value) => self.text_of(value).unwrap_or_else(|| format!("c{at}")),
+                (None, Some(name)) if !name.contains('.') => name.to_owned(),
+                (None, _) => self.text_of(&arg.value).unwrap_or_else(|| format!("c{at}")),
             };
             columns.push(if columns.contains(&name) {
                 format!("{name}_{at}")
@@ -315,13 +286,7 @@ fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
     };
     for term in &body {
         match term {
-            Term::Atom(atom) => {
-                for arg in &atom.args {
-                    if let ArgValue::Expr(e) = &arg.value {
-                        variables(e, &mut add);
-                    }
-                }
-            }
+            Term::Atom(atom) => atom.exprs().for_each(|e| variables(e, &mut add)),
             Term::Assign(var, _) | Term::Agg { var, .. } => {
                 add(&var.text, &var.span);
             }
@@ -333,27 +298,14 @@ fn named_variables(body: Vec<Term>, span: &Span) -> ast::Rule {
             Term::Not(_) | Term::Test(_) => {}
         }
     }
-    let args = names.into_iter().map(|(name, span)| ast::Arg {
-        name: None,
-        at: false,
-        value: ArgValue::Expr(ast::Expr::new(ExprKind::Var(name), &span)),
-        span,
-    });
-    let rel = Ident::new("answer", span.clone());
-    let head = ast::Atom {
-        rel,
-        edge: None,
-        args: args.collect(),
-        span: span.clone(),
-    };
-    ast::Rule {
-        name: None,
-        bare_name: false,
-        modifier: Modifier::None,
-        head,
-        body,
-        span: span.clone(),
-    }
+    let args = names.into_iter().map(|(name, span)| variable(name, &span));
+    let head = ast::Atom::new(Ident::new("answer", span.clone()), args.collect(), span);
+    ast::Rule::plain(head, body, span)
+}
+
+fn variable(name: String, span: &Span) -> ast::Arg {
+    let var = ast::Expr::new(ExprKind::Var(name), span);
+    ast::Arg::plain(ArgValue::Expr(var), span)
 }
 
 #[doc(hidden)]

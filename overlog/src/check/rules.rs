@@ -210,21 +210,8 @@ impl Checker<'_> {
             return; // declared twice, and reported
         }
         let before = self.diags.len();
-        let atom = ast::Atom {
-            rel: name.clone(),
-            edge: None,
-            args: positional(args),
-            span: span.clone(),
-        };
-        let modifier = ast::Modifier::None;
-        let rule = ast::Rule {
-            name: None,
-            bare_name: false,
-            modifier,
-            head: atom,
-            body: terms.to_vec(),
-            span: span.clone(),
-        };
+        let atom = ast::Atom::new(name.clone(), positional(args), span);
+        let rule = ast::Rule::plain(atom, terms.to_vec(), span);
         let mut b = Builder::new(self);
         let mut body = b.open_body(terms);
         let found = b.found(&body);

@@ -200,19 +200,9 @@ impl<'c, 'a> Builder<'c, 'a> {
 
     /// Names that a term binds in its own body.
     fn binders(&self, term: &Term, out: &mut BTreeSet<String>) {
-        let mut add = |e: &ast::Expr| {
-            if let ExprKind::Var(name) = &e.kind {
-                out.insert(name.clone());
-            }
-        };
+        let mut add = |e: &ast::Expr| out.extend(e.variable().map(str::to_owned));
         match term {
-            Term::Atom(atom) if self.as_test(atom).is_none() => {
-                for arg in &atom.args {
-                    if let ArgValue::Expr(e) = &arg.value {
-                        add(e);
-                    }
-                }
-            }
+            Term::Atom(atom) if self.as_test(atom).is_none() => atom.exprs().for_each(add),
             Term::Assign(var, _) | Term::Agg { var, .. } => {
                 out.insert(var.text.clone());
             }
@@ -349,7 +339,7 @@ impl<'c, 'a> Builder<'c, 'a> {
                 let not = |test| RKind::Unary(UnaryOp::Not, Box::new(test));
                 out.extend(test.map(|test| RTerm::Test(RExpr::new(not(test), &atom.span))));
             }
-            Term::Not(atom) if has_pattern(atom) || self.repeats_existential(atom) => {
+            Term::Not(atom) if atom.exprs().any(is_pattern) || self.repeats_existential(atom) => {
                 self.not_as_count(atom, out);
             }
             Term::Not(atom) => {
@@ -415,15 +405,8 @@ impl<'c, 'a> Builder<'c, 'a> {
     /// Detects `notin p(X, X)` with an existential `X`, which wildcards cannot express.
     fn repeats_existential(&mut self, atom: &ast::Atom) -> bool {
         let mut seen = BTreeSet::new();
-        atom.args.iter().any(|arg| match &arg.value {
-            ArgValue::Expr(ast::Expr {
-                kind: ExprKind::Var(name),
-                ..
-            }) => {
-                !self.scopes.iter().any(|s| s.binders.contains(name)) && !seen.insert(name.as_str())
-            }
-            _ => false,
-        })
+        let mut names = atom.exprs().filter_map(Expr::variable);
+        names.any(|name| !self.bound_outside(name) && !seen.insert(name))
     }
 
     /// Lowers `notin p(X, X)` to `N := count<*> { p(X, X) }, N == 0`.
@@ -448,10 +431,8 @@ impl<'c, 'a> Builder<'c, 'a> {
     fn atom(&mut self, atom: &ast::Atom, negated: bool, out: &mut Vec<RTerm>) -> Option<RAtom> {
         let Some(rel) = self.c.resolve(atom) else {
             // Check the arguments anyway, to report their errors too.
-            for arg in &atom.args {
-                if let (ArgValue::Expr(e), false) = (&arg.value, negated) {
-                    self.argument(e, None, negated, out);
-                }
+            for e in atom.exprs().filter(|_| !negated) {
+                self.argument(e, None, negated, out);
             }
             return None;
         };
@@ -770,10 +751,4 @@ pub(super) fn is_list(e: &Expr) -> bool {
 
 pub(super) fn is_pattern(e: &Expr) -> bool {
     matches!(e.kind, ExprKind::Pattern(..))
-}
-
-pub(super) fn has_pattern(atom: &ast::Atom) -> bool {
-    atom.args
-        .iter()
-        .any(|arg| matches!(&arg.value, ArgValue::Expr(e) if is_pattern(e)))
 }

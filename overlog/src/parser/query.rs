@@ -1,7 +1,7 @@
 //! Queries and the helper statements before them. The Datalog spellings `?-` and a final `.` are accepted here.
 
 use super::{DEFINITIONS, Parse, Parser, STATEMENTS, is_constant, is_variable};
-use crate::ast::{Arg, ArgValue, Atom, Expr, Ident, Item, Modifier, Rule, Term};
+use crate::ast::{Arg, ArgValue, Atom, Expr, Ident, Item, Rule, Term};
 use crate::diag::{Diagnostic, code};
 use crate::ir::Span;
 use crate::lexer::{Tok, Token};
@@ -92,25 +92,9 @@ fn kind_of(tokens: &[Token]) -> StatementKind {
 /// The rule for `? count<*> { .. };`.
 fn only_value(value: &Expr, aggregate: &Term) -> Rule {
     let span = &value.span;
-    let arg = Arg {
-        name: None,
-        at: false,
-        value: ArgValue::Expr(value.clone()),
-        span: span.clone(),
-    };
-    Rule {
-        name: None,
-        bare_name: false,
-        modifier: Modifier::None,
-        head: Atom {
-            rel: Ident::new("answer", span.clone()),
-            edge: None,
-            args: vec![arg],
-            span: span.clone(),
-        },
-        body: vec![aggregate.clone()],
-        span: span.clone(),
-    }
+    let arg = Arg::plain(ArgValue::Expr(value.clone()), span);
+    let head = Atom::new(Ident::new("answer", span.clone()), vec![arg], span);
+    Rule::plain(head, vec![aggregate.clone()], span)
 }
 
 fn starts_declaration(word: &str) -> bool {
@@ -232,14 +216,8 @@ impl Parser {
             self.at = first;
             let head = self.atom()?;
             self.expect(&Tok::If)?;
-            Query::Rule(Box::new(Rule {
-                name: None,
-                bare_name: false,
-                modifier: Modifier::None,
-                head,
-                body: self.body()?,
-                span: self.span_from(start),
-            }))
+            let rule = Rule::plain(head, self.body()?, &self.span_from(start));
+            Query::Rule(Box::new(rule))
         } else if let [Term::Atom(atom)] = body.as_slice() {
             Query::Atom(atom.clone())
         } else if let [Term::Test(value), aggregate @ Term::Agg { var, .. }] = body.as_slice()
