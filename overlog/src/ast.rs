@@ -232,6 +232,19 @@ impl Arg {
     pub(crate) fn variable(&self) -> Option<&str> {
         self.expr()?.variable()
     }
+
+    /// Copies the argument, transforming each of its expressions.
+    pub(crate) fn map(&self, mut part: impl FnMut(&Expr) -> Expr) -> Arg {
+        let value = match &self.value {
+            ArgValue::Expr(e) => ArgValue::Expr(part(e)),
+            ArgValue::Add(e) => ArgValue::Add(part(e)),
+            ArgValue::Agg(agg) => ArgValue::Agg(agg.map(part)),
+        };
+        Arg {
+            value,
+            ..self.clone()
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -249,6 +262,17 @@ pub struct Agg {
     pub op: AggOp,
     pub args: Vec<Expr>,
     pub span: Span,
+}
+
+impl Agg {
+    /// Copies the aggregate, transforming each argument.
+    pub(crate) fn map(&self, part: impl FnMut(&Expr) -> Expr) -> Agg {
+        let args = self.args.iter().map(part).collect();
+        Agg {
+            args,
+            ..self.clone()
+        }
+    }
 }
 
 #[derive(Clone, Debug)]

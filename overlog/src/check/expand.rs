@@ -407,23 +407,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     }
 
     fn args(&mut self, args: &[Arg]) -> Vec<Arg> {
-        let mut value = |value: &ArgValue| match value {
-            ArgValue::Expr(e) => ArgValue::Expr(self.expr(e)),
-            ArgValue::Add(e) => ArgValue::Add(self.expr(e)),
-            ArgValue::Agg(agg) => ArgValue::Agg(self.agg(agg)),
-        };
-        let arg = |arg: &Arg| Arg {
-            value: value(&arg.value),
-            ..arg.clone()
-        };
-        args.iter().map(arg).collect()
-    }
-
-    fn agg(&mut self, agg: &Agg) -> Agg {
-        Agg {
-            args: agg.args.iter().map(|e| self.expr(e)).collect(),
-            ..agg.clone()
-        }
+        args.iter().map(|arg| arg.map(|e| self.expr(e))).collect()
     }
 
     pub(super) fn terms(&mut self, terms: &[Term]) -> Vec<Term> {
@@ -477,7 +461,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
                 self.level -= 1;
                 Term::Agg {
                     var: var.clone(),
-                    agg: self.agg(agg),
+                    agg: agg.map(|e| self.expr(e)),
                     body,
                 }
             }
@@ -620,7 +604,7 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
                     self.put_terms(body, call, &mut inner);
                     Term::Agg {
                         var: put_name(var, call, out),
-                        agg: self.put_agg(agg, call),
+                        agg: agg.map(|e| self.put(e, call)),
                         body: inner,
                     }
                 }
@@ -629,24 +613,10 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    fn put_agg(&mut self, agg: &Agg, call: &Call<'_>) -> Agg {
-        Agg {
-            args: agg.args.iter().map(|e| self.put(e, call)).collect(),
-            ..agg.clone()
-        }
-    }
-
     fn put_atom(&mut self, atom: &Atom, call: &Call<'_>) -> Atom {
-        let mut arg = |arg: &Arg| Arg {
-            value: match &arg.value {
-                ArgValue::Expr(e) => ArgValue::Expr(self.put(e, call)),
-                ArgValue::Add(e) => ArgValue::Add(self.put(e, call)),
-                ArgValue::Agg(agg) => ArgValue::Agg(self.put_agg(agg, call)),
-            },
-            ..arg.clone()
-        };
+        let args = atom.args.iter().map(|arg| arg.map(|e| self.put(e, call)));
         Atom {
-            args: atom.args.iter().map(&mut arg).collect(),
+            args: args.collect(),
             ..atom.clone()
         }
     }
