@@ -402,6 +402,15 @@ impl Head {
     pub fn new(rel: RelId, action: Action, args: Vec<HeadArg>) -> Head {
         Head { rel, action, args }
     }
+
+    /// A head without aggregates or wildcards.
+    pub(crate) fn of_exprs(
+        rel: RelId,
+        action: Action,
+        exprs: impl IntoIterator<Item = Expr>,
+    ) -> Head {
+        Head::new(rel, action, exprs.into_iter().map(HeadArg::Expr).collect())
+    }
 }
 
 impl Relation {

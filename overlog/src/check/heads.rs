@@ -5,10 +5,7 @@ use super::types::{conversion, named};
 use super::{Checker, RelationInfo, join};
 use crate::ast::{self, ArgValue, ExprKind, Modifier};
 use crate::diag::{Diagnostic, code};
-use crate::ir::{
-    Action, Aggregate, Arg, Atom, Column, Expr, Head, HeadArg, RelId, RelKind, Relation, Span,
-    Term, Type, Var, VarId,
-};
+use crate::ir::{Action, Column, Head, HeadArg, RelId, RelKind, Relation, Span, Term, Type, Var};
 
 /// The events that a body reads.
 #[derive(Default)]
@@ -38,13 +35,10 @@ pub(super) struct RuleHead {
 }
 
 impl RHead {
-    pub(super) fn lower(&self, _vars: &[Var]) -> HeadArg {
+    pub(super) fn lower(&self) -> HeadArg {
         match self {
             RHead::Expr(e) => HeadArg::Expr(e.lower()),
-            RHead::Agg(agg) => HeadArg::Agg(Aggregate {
-                op: agg.op,
-                args: agg.args.iter().map(|e| e.lower()).collect(),
-            }),
+            RHead::Agg(agg) => HeadArg::Agg(agg.lower()),
             RHead::Add(e) => HeadArg::Add(e.lower()),
             RHead::Any => HeadArg::Any,
         }
@@ -383,7 +377,7 @@ impl Checker<'_> {
         vars: Vec<Var>,
         found: &Found,
     ) {
-        let args: Vec<HeadArg> = head.args.iter().map(|arg| arg.lower(&vars)).collect();
+        let args: Vec<HeadArg> = head.args.iter().map(RHead::lower).collect();
         let rel = if head.remote_row {
             self.remote_row(head.rel, &rule.span)
         } else {
@@ -406,19 +400,9 @@ impl Checker<'_> {
         let Some(fired) = self.edge(hidden, true, &rule.span) else {
             return;
         };
-        let (vars, atom) = self.whole_row(fired, &rule.span);
-        let args = atom.args.iter().filter_map(|arg| match arg {
-            Arg::Var(v) => Some(HeadArg::Expr(Expr::Var(*v))),
-            _ => None,
+        self.forward(format!("{name}#insert"), fired, &rule.span, |row| {
+            Head::of_exprs(rel, head.action, row)
         });
-        let head = Head::new(rel, head.action, args.collect());
-        self.push(
-            format!("{name}#insert"),
-            head,
-            vec![Term::Atom(atom)],
-            vars,
-            &rule.span,
-        );
     }
 
     /// A kept view with the columns of an event.
@@ -456,16 +440,9 @@ impl Checker<'_> {
             ..relation
         };
         let id = self.add_relation(event, RelationInfo::read_only());
-        let (vars, atom): (Vec<Var>, Atom) = self.whole_row(id, span);
-        let ids = (0..vars.len()).filter_map(|v| u32::try_from(v).ok());
-        let args = ids.map(|v| HeadArg::Expr(Expr::Var(VarId(v)))).collect();
-        self.push(
-            name,
-            Head::new(table, Action::Insert, args),
-            vec![Term::Atom(atom)],
-            vars,
-            span,
-        );
+        self.forward(name, id, span, |row| {
+            Head::of_exprs(table, Action::Insert, row)
+        });
         id
     }
 }

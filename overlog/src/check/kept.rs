@@ -3,8 +3,7 @@
 use super::{Checker, RelationInfo};
 use crate::diag::code;
 use crate::ir::{
-    Action, Arg, Atom, BinaryOp, Expr, Head, HeadArg, RelId, RelKind, Relation, Rule, Term, Var,
-    VarId,
+    Action, Arg, Atom, BinaryOp, Expr, Head, RelId, RelKind, Relation, Rule, Term, Var, VarId,
 };
 use crate::plan::rollup::Rollup;
 use std::collections::BTreeSet;
@@ -150,18 +149,9 @@ impl Checker<'_> {
         let span = relation.span.clone();
         let invariant = Relation::local(name.clone(), kind, columns, span.clone());
         let rel = self.add_relation(invariant, RelationInfo::read_only().kept());
-        let args = first
-            .iter()
-            .chain(&second)
-            .map(|v| HeadArg::Expr(Expr::Var(*v)))
-            .collect();
-        self.push(
-            name,
-            Head::new(rel, Action::Derive, args),
-            body,
-            vars,
-            &span,
-        );
+        let row = first.into_iter().chain(second).map(Expr::Var);
+        let head = Head::of_exprs(rel, Action::Derive, row);
+        self.push(name, head, body, vars, &span);
     }
 }
 

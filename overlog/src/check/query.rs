@@ -1,16 +1,16 @@
 //! Checks queries against a compiled program.
 
 use super::expand::Expander;
+use super::heads::RHead;
 use super::patterns::variables;
 use super::scope::{Builder, is_list};
 use super::{Checker, CompileOptions, RelationInfo};
 use crate::ast::{self, ArgValue, ExprKind, Ident, Term};
-use crate::diag::{Diagnostics, Severity, code, sort};
+use crate::diag::{Diagnostics, code, sort};
 use crate::functions::Function;
 use crate::ir::{self, Action, Head, Program, RelId, RelKind, Source, Span};
 use crate::parser::{Query, parse_query};
 use crate::prepared::{Prepared, QUERY_RULE};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A checked query.
@@ -49,9 +49,8 @@ pub fn compile_query(program: &Program, text: &str) -> Result<CompiledQuery, Dia
         )
     });
     sort(&mut checker.diags);
-    let failed = checker.diags.iter().any(|d| d.severity == Severity::Error);
     match compiled {
-        Some((columns, rule)) if !failed => {
+        Some((columns, rule)) if !checker.failed() => {
             let Program {
                 functions, sources, ..
             } = checker.program;
@@ -139,8 +138,8 @@ impl<'a> Checker<'a> {
             .args
             .iter()
             .filter_map(|arg| match &arg.value {
-                ArgValue::Expr(e) => Some(super::heads::RHead::Expr(b.expr(e))),
-                ArgValue::Agg(agg) => Some(super::heads::RHead::Agg(b.agg(agg))),
+                ArgValue::Expr(e) => Some(RHead::Expr(b.expr(e))),
+                ArgValue::Agg(agg) => Some(RHead::Agg(b.agg(agg))),
                 ArgValue::Add(e) => {
                     b.c.error(
                         code::QUERY,
@@ -155,10 +154,8 @@ impl<'a> Checker<'a> {
         for arg in &mut args {
             b.type_of_head(arg);
         }
-        let lowered = b.lower_body(&body);
-        b.check_bound(&lowered, &mut BTreeSet::new());
-        let vars = b.ir_vars();
-        let args = args.iter().map(|arg| arg.lower(&vars)).collect();
+        let (lowered, vars) = b.finish(&body);
+        let args = args.iter().map(RHead::lower).collect();
         if found.hidden_event && found.positive.is_empty() {
             let hint = "also read an event directly, and run the query as a subscription";
             self.hinted(

@@ -1,14 +1,14 @@
 //! Checks individual rules, facts and invariants.
 
 use super::Checker;
-use super::heads::Found;
+use super::heads::{Found, RHead};
 use super::scope::{Builder, RArg, RTerm};
 use super::types::named;
 use crate::ast::{self, ArgValue, Ident, Item};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{
-    Action, Aggregate, Arg, Atom, Expr, Fact, Head, HeadArg, Lattice, RelId, RelKind, Rule, Span,
-    Term, Type, Var, VarId, expr_vars,
+    Action, Arg, Atom, Expr, Fact, Head, Lattice, RelId, RelKind, Rule, Span, Term, Type, Var,
+    VarId, expr_vars,
 };
 use crate::plan::order::binds;
 use crate::value::Value;
@@ -81,9 +81,7 @@ impl Checker<'_> {
         if let Some(head) = &mut head {
             b.head_types(head);
         }
-        let lowered = b.lower_body(&body);
-        b.check_bound(&lowered, &mut BTreeSet::new());
-        let vars = b.ir_vars();
+        let (lowered, vars) = b.finish(&body);
         if let (Some(head), true) = (head, self.diags.len() == before) {
             self.place(name, rule, head, lowered, vars, &found);
         }
@@ -222,9 +220,7 @@ impl Checker<'_> {
             .flatten()
             .map(|arg| b.type_of_head(arg))
             .collect();
-        let lowered = b.lower_body(&body);
-        b.check_bound(&lowered, &mut BTreeSet::new());
-        let vars = b.ir_vars();
+        let (lowered, vars) = b.finish(&body);
         let (Some(head), true) = (head, self.diags.len() == before) else {
             return;
         };
@@ -232,7 +228,7 @@ impl Checker<'_> {
         if !event && (found.hidden_event || found.tick) {
             return self.no_event(rel, span, &found);
         }
-        let args = head.iter().map(|arg| arg.lower(&vars)).collect();
+        let args = head.iter().map(RHead::lower).collect();
         let action = if event { Action::Emit } else { Action::Derive };
         let rule_name = self.generated_name(&name.text);
         self.push(rule_name, Head { rel, action, args }, lowered, vars, span);
@@ -244,41 +240,35 @@ impl Checker<'_> {
                 .for_each(|(c, ty)| c.ty = ty);
         }
         if event {
-            let (vars, atom) = self.whole_row(rel, span);
-            let row = (0..vars.len())
-                .filter_map(|v| u32::try_from(v).ok())
-                .map(|v| Expr::Var(VarId(v)))
-                .collect();
-            let args = vec![
-                HeadArg::Expr(Expr::Const(Value::str(&name.text).into())),
-                HeadArg::Expr(Expr::List(row)),
-            ];
+            let invariant = Expr::Const(Value::str(&name.text).into());
             let rule_name = self.generated_name(&name.text);
-            let head = Head::new(VIOLATION, Action::Next, args);
-            self.push(rule_name, head, vec![Term::Atom(atom)], vars, span);
+            self.forward(rule_name, rel, span, |row| {
+                Head::of_exprs(VIOLATION, Action::Next, [invariant, Expr::List(row)])
+            });
         }
     }
 
-    /// A variable for each column, and the atom that binds them.
-    pub(super) fn whole_row(&self, rel: RelId, span: &Span) -> (Vec<Var>, Atom) {
-        let relation = self.relation(rel);
-        let vars: Vec<Var> = relation
-            .columns
-            .iter()
-            .map(|c| Var {
-                name: format!("_{}", c.name),
-                ty: c.ty,
-            })
-            .collect();
-        let ids = (0..vars.len()).filter_map(|v| u32::try_from(v).ok());
-        (
-            vars,
-            Atom {
-                rel,
-                args: ids.map(|v| Arg::Var(VarId(v))).collect(),
-                span: span.clone(),
-            },
-        )
+    /// Adds a rule that reads whole rows of a relation. `head` gets a variable for each column.
+    pub(super) fn forward(
+        &mut self,
+        name: String,
+        rel: RelId,
+        span: &Span,
+        head: impl FnOnce(Vec<Expr>) -> Head,
+    ) {
+        let columns = self.relation(rel).columns.iter();
+        let vars = Vec::from_iter(columns.map(|c| Var {
+            name: format!("_{}", c.name),
+            ty: c.ty,
+        }));
+        let ids = (0..).map(VarId).take(vars.len());
+        let atom = Atom {
+            rel,
+            args: ids.clone().map(Arg::Var).collect(),
+            span: span.clone(),
+        };
+        let head = head(ids.map(Expr::Var).collect());
+        self.push(name, head, vec![Term::Atom(atom)], vars, span);
     }
 
     /// Reports a rule without a positive event where one is needed.
@@ -311,16 +301,6 @@ impl Checker<'_> {
 }
 
 impl Builder<'_, '_> {
-    pub(super) fn ir_vars(&self) -> Vec<Var> {
-        self.vars
-            .iter()
-            .map(|v| Var {
-                name: v.name.clone(),
-                ty: v.ty,
-            })
-            .collect()
-    }
-
     /// The events that a body reads.
     pub(super) fn found(&self, body: &[RTerm]) -> Found {
         let mut found = Found::default();
@@ -350,8 +330,15 @@ impl Builder<'_, '_> {
         }
     }
 
-    pub(super) fn lower_body(&self, body: &[RTerm]) -> Vec<Term> {
-        self.lower_terms(body, 0)
+    /// Lowers a body whose types are inferred, and returns it with the rule's variables.
+    pub(super) fn finish(&mut self, body: &[RTerm]) -> (Vec<Term>, Vec<Var>) {
+        let lowered = self.lower_terms(body, 0);
+        self.check_bound(&lowered, &mut BTreeSet::new());
+        let vars = self.vars.iter().map(|v| Var {
+            name: v.name.clone(),
+            ty: v.ty,
+        });
+        (lowered, vars.collect())
     }
 
     fn lower_terms(&self, body: &[RTerm], depth: usize) -> Vec<Term> {
@@ -372,10 +359,7 @@ impl Builder<'_, '_> {
             },
             RTerm::Agg { var, agg, body } => {
                 let body = self.lower_terms(body, depth + 1);
-                let agg = Aggregate {
-                    op: agg.op,
-                    args: agg.args.iter().map(|e| e.lower()).collect(),
-                };
+                let agg = agg.lower();
                 let mut used = BTreeSet::new();
                 all_vars(&body, &mut used);
                 agg.args.iter().for_each(|e| expr_vars(e, &mut used));
@@ -397,7 +381,7 @@ impl Builder<'_, '_> {
     }
 
     /// Reports circular bindings. Name resolution already reported variables that no term binds.
-    pub(super) fn check_bound(&mut self, body: &[Term], bound: &mut BTreeSet<VarId>) {
+    fn check_bound(&mut self, body: &[Term], bound: &mut BTreeSet<VarId>) {
         bind(body, bound);
         let mut used = BTreeSet::new();
         for term in body {

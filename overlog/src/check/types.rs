@@ -370,6 +370,13 @@ impl Builder<'_, '_> {
     }
 }
 
+impl RAgg {
+    pub(super) fn lower(&self) -> ir::Aggregate {
+        let args = self.args.iter().map(RExpr::lower).collect();
+        ir::Aggregate { op: self.op, args }
+    }
+}
+
 impl RExpr {
     pub(super) fn lower(&self) -> Expr {
         let boxed = |e: &RExpr| Box::new(e.lower());
