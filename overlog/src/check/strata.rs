@@ -181,10 +181,8 @@ impl Checker<'_> {
         // Repeat, so that growth propagates through assignments in any order.
         for _ in &rule.body {
             for term in &rule.body {
-                if let Term::Assign(v, e) = term
-                    && let Some(lattice) = growth(e, &grows, functions)
-                {
-                    match lattice {
+                if let Term::Assign(v, e) = term {
+                    match growth(e, &grows, functions) {
                         Growth::Up(lattice) => {
                             clash |= fixed.contains(v);
                             grows.insert(*v, lattice);
@@ -200,9 +198,9 @@ impl Checker<'_> {
         for (arg, column) in rule.head.args.iter().zip(&head.columns) {
             let HeadArg::Expr(e) = arg else { continue };
             clash |= match growth(e, &grows, functions) {
-                None | Some(Growth::Fixed) => false,
-                Some(Growth::Up(lattice)) => column.lattice != Some(lattice),
-                Some(Growth::Unknown) => true,
+                Growth::Fixed => false,
+                Growth::Up(lattice) => column.lattice != Some(lattice),
+                Growth::Unknown => true,
             };
         }
         if clash {
@@ -221,24 +219,14 @@ impl Checker<'_> {
         let touches = |e: &Expr| vars_of(e).iter().any(|v| grows.contains_key(v));
         match term {
             Term::Test(Expr::Binary(op, x, y)) if touches(x) != touches(y) => {
-                let (e, up) = match op {
-                    BinaryOp::Lt | BinaryOp::Le => {
-                        if touches(x) {
-                            (x, Lattice::Min)
-                        } else {
-                            (y, Lattice::Max)
-                        }
-                    }
-                    BinaryOp::Gt | BinaryOp::Ge => {
-                        if touches(x) {
-                            (x, Lattice::Max)
-                        } else {
-                            (y, Lattice::Min)
-                        }
-                    }
+                let (e, up) = match (op, touches(x)) {
+                    (BinaryOp::Lt | BinaryOp::Le, true) => (x, Lattice::Min),
+                    (BinaryOp::Lt | BinaryOp::Le, false) => (y, Lattice::Max),
+                    (BinaryOp::Gt | BinaryOp::Ge, true) => (x, Lattice::Max),
+                    (BinaryOp::Gt | BinaryOp::Ge, false) => (y, Lattice::Min),
                     _ => return true,
                 };
-                !matches!(growth(e, grows, &self.program.functions), Some(Growth::Up(lattice)) if lattice == up)
+                growth(e, grows, &self.program.functions) != Growth::Up(up)
             }
             Term::Test(Expr::Var(v)) => grows.get(v).is_some_and(|l| *l != Lattice::Or),
             Term::Test(Expr::Unary(UnaryOp::Not, x)) => {
@@ -261,6 +249,7 @@ impl Checker<'_> {
     }
 }
 
+#[derive(PartialEq)]
 enum Growth {
     /// Independent of lattice values.
     Fixed,
@@ -270,31 +259,25 @@ enum Growth {
     Unknown,
 }
 
-/// How an expression changes as lattice values improve. `None` is equivalent to `Fixed`.
-fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) -> Option<Growth> {
+/// How an expression changes as lattice values improve.
+fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) -> Growth {
     if !vars_of(e).iter().any(|v| grows.contains_key(v)) {
-        return Some(Growth::Fixed);
+        return Growth::Fixed;
     }
-    let both =
-        |x: &Expr, y: &Expr| match (growth(x, grows, functions), growth(y, grows, functions)) {
-            (Some(Growth::Up(a)), Some(Growth::Up(b))) if a == b => Growth::Up(a),
-            (Some(Growth::Up(a)), Some(Growth::Fixed))
-            | (Some(Growth::Fixed), Some(Growth::Up(a))) => Growth::Up(a),
-            _ => Growth::Unknown,
-        };
+    let of = |e: &Expr| growth(e, grows, functions);
+    let both = |x: &Expr, y: &Expr| match (of(x), of(y)) {
+        (Growth::Up(a), Growth::Up(b)) if a == b => Growth::Up(a),
+        (Growth::Up(a), Growth::Fixed) | (Growth::Fixed, Growth::Up(a)) => Growth::Up(a),
+        _ => Growth::Unknown,
+    };
     let ordered = |g: Growth| match g {
         Growth::Up(l @ (Lattice::Max | Lattice::Min)) => Growth::Up(l),
         _ => Growth::Unknown,
     };
-    Some(match e {
+    match e {
         Expr::Var(v) => grows.get(v).map_or(Growth::Fixed, |l| Growth::Up(*l)),
         Expr::Binary(BinaryOp::Add, x, y) => ordered(both(x, y)),
-        Expr::Binary(BinaryOp::Sub, x, y) => {
-            match (growth(x, grows, functions), growth(y, grows, functions)) {
-                (Some(g @ Growth::Up(_)), Some(Growth::Fixed)) => ordered(g),
-                _ => Growth::Unknown,
-            }
-        }
+        Expr::Binary(BinaryOp::Sub, x, y) if of(y) == Growth::Fixed => ordered(of(x)),
         Expr::Binary(BinaryOp::And | BinaryOp::Or, x, y) => match both(x, y) {
             Growth::Up(l @ (Lattice::Or | Lattice::And)) => Growth::Up(l),
             _ => Growth::Unknown,
@@ -309,7 +292,7 @@ fn growth(e: &Expr, grows: &BTreeMap<VarId, Lattice>, functions: &[Function]) ->
             }
         }
         _ => Growth::Unknown,
-    })
+    }
 }
 
 /// Whether a recursive rule computes new head values from recursive inputs without bounding them.
