@@ -1,7 +1,7 @@
 //! Checks rule heads and determines each rule's action.
 
 use super::scope::{Builder, RAgg, RArg, RExpr, RKind};
-use super::types::{conversion, named};
+use super::types::{column_mismatch, conversion, named};
 use super::{Checker, RelationInfo, join};
 use crate::ast::{self, ArgValue, ExprKind, Modifier};
 use crate::diag::{Diagnostic, code};
@@ -353,12 +353,7 @@ impl Builder<'_, '_> {
                 RHead::Agg(agg) => (&agg.span, ty.name().to_owned()),
                 RHead::Any => continue,
             };
-            let message = format!(
-                "column {} of {} expects {}, found {what}",
-                column.name,
-                relation.name,
-                column.ty.name()
-            );
+            let message = column_mismatch(&relation, column, &what);
             let mut diag = Diagnostic::error(code::TYPE_OF_ARGUMENT, span, message);
             diag.hint = conversion(ty, column.ty).map(str::to_owned);
             self.c.report(diag);

@@ -83,10 +83,7 @@ impl Builder<'_, '_> {
         if before == named || std::mem::replace(&mut v.conflict, true) {
             return;
         }
-        let name = match v.name.as_str() {
-            name if name.starts_with('_') => "this value",
-            name => name,
-        };
+        let name = v.shown();
         let defs = &self.c.defs;
         let (here, there) = (defs.name_of(named), defs.name_of(before));
         let message =

@@ -3,7 +3,7 @@
 use super::Checker;
 use super::heads::{Found, RHead};
 use super::scope::{Builder, RArg, RTerm};
-use super::types::named;
+use super::types::{column_mismatch, named};
 use crate::ast::{self, ArgValue, Ident, Item};
 use crate::diag::{Diagnostic, code};
 use crate::ir::{
@@ -176,13 +176,7 @@ impl Checker<'_> {
                     value
                 });
             } else {
-                let message = format!(
-                    "column {} of {} expects {}, found {}",
-                    column.name,
-                    relation.name,
-                    column.ty.name(),
-                    named(&value)
-                );
+                let message = column_mismatch(&relation, column, &named(&value));
                 let mut diag = Diagnostic::error(code::TYPE_OF_ARGUMENT, &arg.span, message);
                 diag.hint = super::types::conversion(value.ty(), column.ty).map(str::to_owned);
                 b.c.report(diag);
@@ -410,11 +404,7 @@ impl Builder<'_, '_> {
             if std::mem::replace(&mut v.conflict, true) {
                 continue;
             }
-            let name = if v.name.starts_with('_') {
-                "this value".to_owned()
-            } else {
-                v.name.clone()
-            };
+            let name = v.shown();
             let span = v.span.clone();
             self.c.hinted(
                 code::UNBOUND,

@@ -138,6 +138,17 @@ pub(super) struct RVar {
     pub(super) conflict: bool,
 }
 
+impl RVar {
+    /// Its name in a message.
+    pub(super) fn shown(&self) -> &str {
+        if self.name.starts_with('_') {
+            "this value"
+        } else {
+            &self.name
+        }
+    }
+}
+
 #[derive(Default)]
 struct Scope {
     binders: BTreeSet<String>,

@@ -3,7 +3,7 @@
 use super::join;
 use super::scope::{Builder, RAgg, RArg, RAtom, RExpr, RKind, RTerm};
 use crate::diag::{Diagnostic, code};
-use crate::ir::{self, AggOp, BinaryOp, Expr, Span, Type, UnaryOp, VarId};
+use crate::ir::{self, AggOp, BinaryOp, Column, Expr, Relation, Span, Type, UnaryOp, VarId};
 use crate::value::Value;
 
 impl Builder<'_, '_> {
@@ -39,13 +39,7 @@ impl Builder<'_, '_> {
             match arg {
                 RArg::Var(var) => self.narrow(*var, column.ty, span),
                 RArg::Const(value) if !column.ty.admits(value) => {
-                    let message = format!(
-                        "column {} of {} expects {}, found {}",
-                        column.name,
-                        relation.name,
-                        column.ty.name(),
-                        named(value)
-                    );
+                    let message = column_mismatch(&relation, column, &named(value));
                     self.c.error(code::TYPE_OF_ARGUMENT, span, message);
                 }
                 _ => {}
@@ -113,36 +107,23 @@ impl Builder<'_, '_> {
             None if v.conflict => {}
             None => {
                 v.conflict = true;
-                let name = if v.name.starts_with('_') {
-                    "this value".to_owned()
-                } else {
-                    v.name.clone()
-                };
+                let name = v.shown();
                 let message = format!(
                     "{name} has type {} here, but type {} elsewhere in the rule",
                     ty.name(),
                     v.ty.name()
                 );
-                let diag = Diagnostic::error(code::TYPE_OF_VARIABLE, span, message);
-                self.c.report(match conversion(v.ty, ty) {
-                    Some(hint) => diag.hint(hint),
-                    None => diag,
-                });
+                let mut diag = Diagnostic::error(code::TYPE_OF_VARIABLE, span, message);
+                diag.hint = conversion(v.ty, ty).map(str::to_owned);
+                self.c.report(diag);
             }
         }
     }
 
-    fn operands(
-        &mut self,
-        report: bool,
-        span: &Span,
-        message: impl FnOnce() -> String,
-        hint: Option<&str>,
-    ) -> Type {
+    /// The type of an expression whose operands do not fit.
+    fn mismatch(&mut self, report: bool, span: &Span, message: String) -> Type {
         if report {
-            let mut diag = Diagnostic::error(code::TYPE_OF_OPERANDS, span, message());
-            diag.hint = hint.map(str::to_owned);
-            self.c.report(diag);
+            self.c.error(code::TYPE_OF_OPERANDS, span, message);
         }
         Type::Any
     }
@@ -156,26 +137,13 @@ impl Builder<'_, '_> {
             RKind::Unary(op, x) => {
                 let ty = self.type_of(x, report);
                 match (op, ty) {
-                    (_, Type::Any) => {
-                        if *op == UnaryOp::Not {
-                            Type::Bool
-                        } else {
-                            Type::Any
-                        }
+                    (UnaryOp::Not, Type::Any | Type::Bool) => Type::Bool,
+                    (UnaryOp::Neg, Type::Any | Type::Int | Type::Float) => ty,
+                    _ => {
+                        let sign = if *op == UnaryOp::Not { '!' } else { '-' };
+                        let message = format!("cannot apply `{sign}` to {}", ty.name());
+                        self.mismatch(report, &e.span, message)
                     }
-                    (UnaryOp::Not, Type::Bool) | (UnaryOp::Neg, Type::Int | Type::Float) => ty,
-                    (UnaryOp::Not, _) => self.operands(
-                        report,
-                        &e.span,
-                        || format!("cannot apply `!` to {}", ty.name()),
-                        None,
-                    ),
-                    (UnaryOp::Neg, _) => self.operands(
-                        report,
-                        &e.span,
-                        || format!("cannot apply `-` to {}", ty.name()),
-                        None,
-                    ),
                 }
             }
             RKind::Binary(op, x, y) => {
@@ -185,12 +153,9 @@ impl Builder<'_, '_> {
             RKind::Cond(c, x, y) => {
                 let condition = self.type_of(c, report);
                 if join(condition, Type::Bool).is_none() {
-                    self.operands(
-                        report,
-                        &c.span,
-                        || format!("a condition must have type bool, not {}", condition.name()),
-                        None,
-                    );
+                    let message =
+                        format!("a condition must have type bool, not {}", condition.name());
+                    self.mismatch(report, &c.span, message);
                 }
                 let (a, b) = (self.type_of(x, report), self.type_of(y, report));
                 match join(a, b) {
@@ -198,14 +163,12 @@ impl Builder<'_, '_> {
                     Some(_) if a == Type::Any || b == Type::Any => Type::Any,
                     Some(ty) => ty,
                     None => {
-                        let message = || {
-                            format!(
-                                "the branches of `?` have different types: {} and {}",
-                                a.name(),
-                                b.name()
-                            )
-                        };
-                        self.operands(report, &e.span, message, None)
+                        let message = format!(
+                            "the branches of `?` have different types: {} and {}",
+                            a.name(),
+                            b.name()
+                        );
+                        self.mismatch(report, &e.span, message)
                     }
                 }
             }
@@ -218,14 +181,12 @@ impl Builder<'_, '_> {
             RKind::Index(list, at) => {
                 let (list_ty, at_ty) = (self.type_of(list, report), self.type_of(at, report));
                 if join(list_ty, Type::List).is_none() || join(at_ty, Type::Int).is_none() {
-                    let message = || {
-                        format!(
-                            "indexing requires a list and an int, not {} and {}",
-                            list_ty.name(),
-                            at_ty.name()
-                        )
-                    };
-                    self.operands(report, &e.span, message, None);
+                    let message = format!(
+                        "indexing requires a list and an int, not {} and {}",
+                        list_ty.name(),
+                        at_ty.name()
+                    );
+                    self.mismatch(report, &e.span, message);
                 }
                 Type::Any
             }
@@ -246,12 +207,7 @@ impl Builder<'_, '_> {
     ) -> Type {
         let joined = join(a, b);
         let fits = match op {
-            BinaryOp::Eq
-            | BinaryOp::Ne
-            | BinaryOp::Lt
-            | BinaryOp::Le
-            | BinaryOp::Gt
-            | BinaryOp::Ge => joined.is_some(),
+            _ if ir::compares(op) => joined.is_some(),
             BinaryOp::And | BinaryOp::Or => matches!(joined, Some(Type::Bool | Type::Any)),
             BinaryOp::Add => {
                 matches!(
@@ -263,17 +219,12 @@ impl Builder<'_, '_> {
             }
             _ => matches!(joined, Some(Type::Any | Type::Int | Type::Float)),
         };
-        if !fits {
-            let hint = conversion(a, b);
-            let message = || {
-                format!(
-                    "cannot apply `{}` to {} and {}",
-                    crate::expr::symbol(op),
-                    a.name(),
-                    b.name()
-                )
-            };
-            self.operands(report, span, message, hint);
+        if !fits && report {
+            let (sign, left, right) = (crate::expr::symbol(op), a.name(), b.name());
+            let message = format!("cannot apply `{sign}` to {left} and {right}");
+            let mut diag = Diagnostic::error(code::TYPE_OF_OPERANDS, span, message);
+            diag.hint = conversion(a, b).map(str::to_owned);
+            self.c.report(diag);
         }
         match op {
             BinaryOp::Add | BinaryOp::Sub | BinaryOp::Mul | BinaryOp::Div | BinaryOp::Rem => {
@@ -291,15 +242,13 @@ impl Builder<'_, '_> {
         };
         for ((wanted, found), arg) in function.args.iter().zip(&types).zip(args) {
             if join(*wanted, *found).is_none() {
-                let message = || {
-                    format!(
-                        "function {} expects {} here, found {}",
-                        function.name,
-                        wanted.name(),
-                        found.name()
-                    )
-                };
-                self.operands(report, &arg.span, message, None);
+                let message = format!(
+                    "function {} expects {} here, found {}",
+                    function.name,
+                    wanted.name(),
+                    found.name()
+                );
+                self.mismatch(report, &arg.span, message);
             }
         }
         match (function.name.as_str(), types.as_slice(), function.result) {
@@ -307,33 +256,25 @@ impl Builder<'_, '_> {
                 Some(_) if *a == Type::Any || *b == Type::Any => Type::Any,
                 Some(ty) => ty,
                 None => {
-                    let message = || {
-                        format!(
-                            "cannot apply {} to {} and {}",
-                            function.name,
-                            a.name(),
-                            b.name()
-                        )
-                    };
-                    self.operands(report, &e.span, message, None)
+                    let message = format!(
+                        "cannot apply {} to {} and {}",
+                        function.name,
+                        a.name(),
+                        b.name()
+                    );
+                    self.mismatch(report, &e.span, message)
                 }
             },
             ("abs", [a], Type::Any) => match a {
                 Type::Any | Type::Int | Type::Float => *a,
-                _ => self.operands(
-                    report,
-                    &e.span,
-                    || format!("abs expects a number, found {}", a.name()),
-                    None,
-                ),
+                _ => {
+                    let message = format!("abs expects a number, found {}", a.name());
+                    self.mismatch(report, &e.span, message)
+                }
             },
             ("size", [a], _) if matches!(a, Type::Bool | Type::Int | Type::Float | Type::Addr) => {
-                self.operands(
-                    report,
-                    &e.span,
-                    || format!("size expects a list, string or bytes, found {}", a.name()),
-                    None,
-                );
+                let message = format!("size expects a list, string or bytes, found {}", a.name());
+                self.mismatch(report, &e.span, message);
                 Type::Int
             }
             (_, _, result) => result,
@@ -346,23 +287,19 @@ impl Builder<'_, '_> {
         let number = matches!(first, Type::Any | Type::Int | Type::Float);
         match agg.op {
             AggOp::CountAll | AggOp::Count => Type::Int,
-            AggOp::Sum | AggOp::Avg if !number => self.operands(
-                report,
-                &agg.span,
-                || format!("sum and avg expect a number, found {}", first.name()),
-                None,
-            ),
+            AggOp::Sum | AggOp::Avg if !number => {
+                let message = format!("sum and avg expect a number, found {}", first.name());
+                self.mismatch(report, &agg.span, message)
+            }
             AggOp::Avg => Type::Float,
             AggOp::Sum | AggOp::Min | AggOp::Max | AggOp::Any => first,
             AggOp::ArgMin | AggOp::ArgMax => types.get(1).copied().unwrap_or(Type::Any),
             AggOp::Top | AggOp::Least if join(first, Type::Int).is_none() => {
-                let message = || {
-                    format!(
-                        "the first argument of top or least must be an int, not {}",
-                        first.name()
-                    )
-                };
-                self.operands(report, &agg.span, message, None);
+                let message = format!(
+                    "the first argument of top or least must be an int, not {}",
+                    first.name()
+                );
+                self.mismatch(report, &agg.span, message);
                 Type::List
             }
             AggOp::List | AggOp::Set | AggOp::Top | AggOp::Least => Type::List,
@@ -401,6 +338,15 @@ impl RExpr {
 /// A value with its type, for messages.
 pub(super) fn named(value: &Value) -> String {
     format!("{} {}", value.ty().name(), crate::value::abbreviated(value))
+}
+
+/// The message for a value that does not fit its column.
+pub(super) fn column_mismatch(relation: &Relation, column: &Column, found: &str) -> String {
+    let (name, ty) = (&column.name, column.ty.name());
+    format!(
+        "column {name} of {} expects {ty}, found {found}",
+        relation.name
+    )
 }
 
 /// A hint on converting between two types.
