@@ -1,7 +1,7 @@
 //! The catalog: relations that describe a program.
 
 use crate::functions::{Function, builtins};
-use crate::ir::{Action, Program, RelId, RelKind, Relation, Rule, Span, TableClass, Term};
+use crate::ir::{Program, RelId, RelKind, Relation, Rule, Span, TableClass, Term};
 use crate::plan::graph::{event_strata, view_strata};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,16 +105,11 @@ impl Catalog<'_> {
 
     /// `file:line`, or an empty string for what is built in.
     fn source(&self, span: &Span) -> Value {
-        let source = self.prepared.sources.get(span.source as usize);
-        let Some(source) = source.filter(|_| !span.range.is_empty()) else {
-            return Value::str("");
-        };
-        let before = source.text.get(..span.range.start).unwrap_or_default();
-        Value::str(format!(
-            "{}:{}",
-            source.name,
-            before.matches('\n').count() + 1
-        ))
+        let location = self
+            .prepared
+            .location(span)
+            .filter(|_| !span.range.is_empty());
+        Value::str(location.unwrap_or_default())
     }
 
     fn relation(&self, relation: &Relation) -> Vec<Value> {
@@ -160,15 +155,6 @@ impl Catalog<'_> {
     }
 
     fn rule(&self, rule: &Rule) -> Vec<Value> {
-        let action = match rule.head.action {
-            Action::Derive => "derive",
-            Action::Emit => "emit",
-            Action::Next => "next",
-            Action::Send => "send",
-            Action::Insert => "insert",
-            Action::Delete => "delete",
-            Action::Update => "update",
-        };
         let source = self.prepared.sources.get(rule.span.source as usize);
         let text = source.and_then(|source| source.text.get(rule.span.range.clone()));
         let lines = text.unwrap_or_default().lines().map(str::trim);
@@ -176,7 +162,7 @@ impl Catalog<'_> {
         vec![
             Value::str(&rule.name),
             self.name(rule.head.rel),
-            action.into(),
+            rule.head.action.name().into(),
             self.source(&rule.span),
             Value::str(lines.join(" ")),
         ]

@@ -179,6 +179,20 @@ pub enum Action {
     Update,
 }
 
+impl Action {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Action::Derive => "derive",
+            Action::Emit => "emit",
+            Action::Next => "next",
+            Action::Send => "send",
+            Action::Insert => "insert",
+            Action::Delete => "delete",
+            Action::Update => "update",
+        }
+    }
+}
+
 /// One column of a head.
 #[derive(Clone, Debug)]
 pub enum HeadArg {
@@ -361,6 +375,14 @@ impl Program {
     /// The name of a relation in files, messages and digests. Renaming a relation does not change it.
     pub fn stored_name(&self, rel: RelId) -> &str {
         self.alias(rel, None).unwrap_or(&self.relation(rel).name)
+    }
+
+    /// `file:line` of the start of a span.
+    pub(crate) fn location(&self, span: &Span) -> Option<String> {
+        let source = self.sources.get(span.source as usize)?;
+        let before = source.text.get(..span.range.start).unwrap_or_default();
+        let line = before.matches('\n').count() + 1;
+        Some(format!("{}:{line}", source.name))
     }
 }
 

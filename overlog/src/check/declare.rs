@@ -105,7 +105,8 @@ impl Checker<'_> {
             (None, Some(function)) => &function.span,
             (None, None) => return true,
         };
-        let hint = format!("the first declaration is at {}", self.line_of(first));
+        let first = self.program.location(first).unwrap_or_default();
+        let hint = format!("the first declaration is at {first}");
         let message = format!("{text} is declared twice");
         self.hinted(code::DUPLICATE, &name.span, message, hint);
         false
@@ -251,10 +252,7 @@ impl Checker<'_> {
             .map(|(i, _)| i)
             .collect();
         if let [_, second, ..] = declared.as_slice() {
-            let span = decl
-                .columns
-                .get(*second)
-                .map_or_else(Span::default, |c| c.name.span.clone());
+            let span = column_span(decl, *second);
             self.error(
                 code::BAD_LOCATION,
                 &span,
@@ -279,10 +277,7 @@ impl Checker<'_> {
             // Legacy programs declare locations as strings.
             Type::Str if decl.original => column.ty = Type::Addr,
             ty => {
-                let span = decl
-                    .columns
-                    .get(at)
-                    .map_or_else(Span::default, |c| c.name.span.clone());
+                let span = column_span(decl, at);
                 let message = format!(
                     "location column {} must have type addr, not {}",
                     column.name,
@@ -365,10 +360,7 @@ impl Checker<'_> {
 
     fn lattice_rule(&mut self, decl: &Decl, columns: &[Column], keys: &[usize], kind: &RelKind) {
         for (at, column) in columns.iter().enumerate() {
-            let span = decl
-                .columns
-                .get(at)
-                .map_or_else(Span::default, |c| c.name.span.clone());
+            let span = column_span(decl, at);
             match (column.lattice.is_some(), keys.contains(&at)) {
                 (true, _) if matches!(kind, RelKind::Event { .. }) => {
                     self.error(
@@ -577,6 +569,11 @@ impl Checker<'_> {
         }
         self.program.watches.push(Watch { rel, flags: out });
     }
+}
+
+fn column_span(decl: &Decl, at: usize) -> Span {
+    let column = decl.columns.get(at);
+    column.map_or_else(Span::default, |c| c.name.span.clone())
 }
 
 /// For each relation, the columns that its atoms mark with `@`.

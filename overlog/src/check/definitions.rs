@@ -177,22 +177,9 @@ impl Checker<'_> {
         false
     }
 
-    /// `name:line`
-    pub(super) fn line_of(&self, span: &Span) -> String {
-        let Some(source) = self.program.sources.get(span.source as usize) else {
-            return String::new();
-        };
-        let before = source.text.get(..span.range.start).unwrap_or_default();
-        format!("{}:{}", source.name, before.matches('\n').count() + 1)
-    }
-
     /// Adds the call site to errors inside inlined functions. Drops errors already reported for the definition.
     pub(super) fn add_call_sites(&mut self, before: usize, statement: &Span) {
-        let here = |span: &Span| {
-            span.source == statement.source
-                && statement.range.start <= span.range.start
-                && span.range.end <= statement.range.end
-        };
+        let here = |span: &Span| contains(statement, span);
         let new = self.diags.split_off(before.min(self.diags.len()));
         for diag in new {
             let function = self
@@ -206,7 +193,7 @@ impl Checker<'_> {
             };
             let diagnostics_of = |d: &Diagnostic| d.code == diag.code && d.span == diag.span;
             if !self.diags.iter().any(diagnostics_of) {
-                let call = self.line_of(statement);
+                let call = self.program.location(statement).unwrap_or_default();
                 let message = format!("{} (in {name}, called at {call})", diag.message);
                 self.diags.push(Diagnostic { message, ..diag });
             }

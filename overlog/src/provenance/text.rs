@@ -25,8 +25,7 @@ pub(super) fn source(program: &Program, span: &Span) -> Option<(String, String)>
     let mut lines: Vec<_> = above.take_while(|line| line.starts_with("//")).collect();
     lines.reverse();
     lines.push(source.text.get(span.range.clone())?);
-    let line = before.matches('\n').count() + 1;
-    Some((format!("{}:{line}", source.name), lines.join("\n")))
+    Some((program.location(span)?, lines.join("\n")))
 }
 
 /// A query for one atom. If the original query defines the relation, this repeats its definitions.

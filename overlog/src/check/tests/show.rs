@@ -1,8 +1,8 @@
 //! Writes a checked program as text, one line for each relation, rule, fact and watch.
 
 use crate::ir::{
-    Action, AggOp, Aggregate, Arg, Atom, Expr, HeadArg, Program, RelKind, Relation, Rule,
-    TableClass, Term, UnaryOp, VarId,
+    AggOp, Aggregate, Arg, Atom, Expr, HeadArg, Program, RelKind, Relation, Rule, TableClass, Term,
+    UnaryOp, VarId,
 };
 
 /// Everything but the built-in relations.
@@ -63,15 +63,7 @@ pub(super) fn rule(p: &Program, r: &Rule) -> String {
         .relations
         .get(r.head.rel.0 as usize)
         .map_or("?", |h| h.name.as_str());
-    let action = match r.head.action {
-        Action::Derive => "derive",
-        Action::Emit => "emit",
-        Action::Next => "next",
-        Action::Send => "send",
-        Action::Insert => "insert",
-        Action::Delete => "delete",
-        Action::Update => "update",
-    };
+    let action = r.head.action.name();
     let args: Vec<String> = r
         .head
         .args
