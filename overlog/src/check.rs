@@ -32,7 +32,7 @@ mod warn;
 
 use crate::ast;
 use crate::definitions::Named;
-use crate::diag::{Diagnostic, Severity, code};
+use crate::diag::{Diagnostic, Severity, code, plural};
 use crate::functions::{Function, builtins};
 use crate::ir::{FnId, Program, RelId, RelKind, Relation, Span, Type};
 use std::collections::{BTreeMap, BTreeSet};
@@ -371,10 +371,6 @@ fn edits(a: &str, b: &str) -> usize {
         }
     }
     row.last().copied().unwrap_or(0)
-}
-
-fn plural(n: usize, what: &str) -> String {
-    format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
 /// Unifies two types. Returns `None` if they conflict.

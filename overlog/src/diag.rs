@@ -238,6 +238,11 @@ pub(crate) fn sort(list: &mut Vec<Diagnostic>) {
     list.dedup();
 }
 
+/// `1 column`, `2 columns`
+pub(crate) fn plural(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! Parses declarations, including the legacy syntax of JOL and C4.
 
-use super::{Failed, Parse, Parser, list};
+use super::{Parse, Parser, list};
 use crate::ast::{
     ColumnDecl, Decl, DeclKind, EXISTING_WORDS, Function, FunctionBody, Ident, Item, Key,
 };
@@ -29,6 +29,17 @@ impl ColumnType {
         ColumnType {
             lattice: Some(lattice),
             ..ColumnType::plain(ty)
+        }
+    }
+
+    fn column(self, name: Ident, location: bool) -> ColumnDecl {
+        let ColumnType { ty, named, lattice } = self;
+        ColumnDecl {
+            name,
+            ty,
+            named,
+            lattice,
+            location,
         }
     }
 }
@@ -77,16 +88,8 @@ impl Parser {
             }
             _ => return self.rule_or_fact().map(Some),
         };
-        self.end()?;
+        self.expect(&Tok::Semi)?;
         Ok(item)
-    }
-
-    pub(super) fn end(&mut self) -> Parse<()> {
-        if self.eat(&Tok::Semi) {
-            Ok(())
-        } else {
-            self.expected("`;`")
-        }
     }
 
     fn include(&mut self, start: usize) -> Parse<Item> {
@@ -95,13 +98,8 @@ impl Parser {
             return self.expected("a path in quotes");
         };
         self.advance();
-        let prefix = match self.is_word(0, "as") {
-            true => {
-                self.advance();
-                Some(self.ident("a name")?)
-            }
-            false => None,
-        };
+        let prefix = self.eat_word("as").then(|| self.ident("a name"));
+        let prefix = prefix.transpose()?;
         Ok(Item::Include {
             path,
             prefix,
@@ -201,17 +199,7 @@ impl Parser {
         let name = self.ident("a name")?;
         self.expect(&Tok::LParen)?;
         let columns = list(self, &Tok::RParen, Parser::column)?;
-        let mut decl = Decl {
-            kind,
-            name,
-            columns,
-            keys: None,
-            indexes: Vec::new(),
-            replicated_by: None,
-            flags: Vec::new(),
-            original: false,
-            span: Span::default(),
-        };
+        let mut decl = self.decl(kind, name, columns, start);
         loop {
             if self.is_word(0, "keys") && *self.peek_at(1) == Tok::LParen {
                 decl.keys = Some(self.keys()?);
@@ -236,6 +224,21 @@ impl Parser {
         Ok(decl)
     }
 
+    /// A declaration without keys or modifiers, which ends at the last consumed token.
+    fn decl(&self, kind: DeclKind, name: Ident, columns: Vec<ColumnDecl>, start: usize) -> Decl {
+        Decl {
+            kind,
+            name,
+            columns,
+            keys: None,
+            indexes: Vec::new(),
+            replicated_by: None,
+            flags: Vec::new(),
+            original: false,
+            span: self.span_from(start),
+        }
+    }
+
     fn column(&mut self) -> Parse<ColumnDecl> {
         let location = self.eat(&Tok::At);
         let name = self.ident("the name of a column")?;
@@ -248,14 +251,7 @@ impl Parser {
             return self.expected("`:` and a type");
         }
         let location = self.eat(&Tok::At) || location;
-        let ColumnType { ty, named, lattice } = self.column_type()?;
-        Ok(ColumnDecl {
-            name,
-            ty,
-            named,
-            lattice,
-            location,
-        })
+        Ok(self.column_type()?.column(name, location))
     }
 
     fn column_type(&mut self) -> Parse<ColumnType> {
@@ -320,7 +316,10 @@ impl Parser {
 
     /// `define(t, keys(0, 1), {int, string})` and `event(e, {int})`.
     fn original_declaration(&mut self, start: usize) -> Parse<Decl> {
-        let event = self.is_word(0, "event");
+        let kind = match self.is_word(0, "event") {
+            true => DeclKind::Event,
+            false => DeclKind::Define,
+        };
         self.advance();
         self.expect(&Tok::LParen)?;
         let name = self.relation_name()?;
@@ -339,19 +338,9 @@ impl Parser {
         })?;
         self.expect(&Tok::RParen)?;
         Ok(Decl {
-            kind: if event {
-                DeclKind::Event
-            } else {
-                DeclKind::Define
-            },
-            name,
-            columns,
             keys,
-            indexes: Vec::new(),
-            replicated_by: None,
-            flags: Vec::new(),
             original: true,
-            span: self.span_from(start),
+            ..self.decl(kind, name, columns, start)
         })
     }
 
@@ -368,14 +357,7 @@ impl Parser {
                 self.advance();
             }
         }
-        let ColumnType { ty, named, lattice } = self.column_type()?;
-        Ok(ColumnDecl {
-            name,
-            ty,
-            named,
-            lattice,
-            location,
-        })
+        Ok(self.column_type()?.column(name, location))
     }
 
     /// `timer t(500ms)`.
@@ -449,22 +431,10 @@ impl Parser {
             }
         };
         let now = Ident::new("Now", name.span.clone());
+        let columns = vec![ColumnType::plain(Type::Int).column(now, false)];
         Ok(Decl {
-            kind: DeclKind::Timer(ns),
-            name,
-            columns: vec![ColumnDecl {
-                name: now,
-                ty: Type::Int,
-                named: None,
-                lattice: None,
-                location: false,
-            }],
-            keys: None,
-            indexes: Vec::new(),
-            replicated_by: None,
-            flags: Vec::new(),
             original,
-            span: self.span_from(start),
+            ..self.decl(DeclKind::Timer(ns), name, columns, start)
         })
     }
 
@@ -494,13 +464,8 @@ impl Parser {
         let name = self.ident("a name")?;
         self.expect(&Tok::LParen)?;
         let args = list(self, &Tok::RParen, Parser::arg)?;
-        if !self.eat(&Tok::If) {
-            return self.expected("`:-`");
-        }
+        self.expect(&Tok::If)?;
         let body = self.body()?;
-        if body.is_empty() {
-            return Err(Failed);
-        }
         Ok(Item::Invariant {
             name,
             args,

@@ -262,7 +262,7 @@ pub fn is_constant(name: &str) -> bool {
         && name.chars().all(capitals)
 }
 
-fn operator(tok: &Tok) -> Option<(BinaryOp, u8)> {
+pub(super) fn operator(tok: &Tok) -> Option<(BinaryOp, u8)> {
     Some(match tok {
         Tok::Or => (BinaryOp::Or, 1),
         Tok::And => (BinaryOp::And, 2),

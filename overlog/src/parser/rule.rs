@@ -1,8 +1,9 @@
 //! Rules, facts and the terms of bodies.
 
+use super::expr::operator;
 use super::{Parse, Parser, list};
 use crate::ast::{Agg, Arg, ArgValue, Atom, Expr, ExprKind, Ident, Item, Modifier, Rule, Term};
-use crate::diag::{Diagnostic, code};
+use crate::diag::{Diagnostic, code, plural};
 use crate::ir::{AggOp, UnaryOp};
 use crate::lexer::{Tok, Token};
 
@@ -55,7 +56,7 @@ impl Parser {
             return self.expected(if is_rule { "`:-`" } else { "`:-` or `;`" });
         }
         let body = self.body()?;
-        self.end()?;
+        self.expect(&Tok::Semi)?;
         let span = self.span_from(start);
         Ok(Item::Rule(Rule {
             name,
@@ -203,11 +204,8 @@ impl Parser {
             _ => 1,
         };
         if args.len() != wanted {
-            let message = format!(
-                "this aggregate takes {wanted} argument{}, not {}",
-                plural(wanted),
-                args.len()
-            );
+            let wanted = plural(wanted, "argument");
+            let message = format!("this aggregate takes {wanted}, not {}", args.len());
             return self.fail(Diagnostic::error(code::FUNCTION_ARITY, &span, message));
         }
         Ok(Agg { op, args, span })
@@ -358,24 +356,8 @@ impl Parser {
 fn continues_expression(tok: &Tok) -> bool {
     match tok {
         Tok::Ident(word) => word == "in" || word == "with",
-        Tok::Plus
-        | Tok::Minus
-        | Tok::Star
-        | Tok::Slash
-        | Tok::Percent
-        | Tok::LBracket
-        | Tok::Assign
-        | Tok::Question => true,
-        Tok::EqEq
-        | Tok::Ne
-        | Tok::Lt
-        | Tok::Le
-        | Tok::Gt
-        | Tok::Ge
-        | Tok::And
-        | Tok::Or
-        | Tok::Eq => true,
-        _ => false,
+        Tok::LBracket | Tok::Assign | Tok::Question | Tok::Eq => true,
+        _ => operator(tok).is_some(),
     }
 }
 
@@ -395,8 +377,4 @@ pub fn aggregate_named(name: &str) -> Option<AggOp> {
         "least" => AggOp::Least,
         _ => return None,
     })
-}
-
-fn plural(n: usize) -> &'static str {
-    if n == 1 { "" } else { "s" }
 }
