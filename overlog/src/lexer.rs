@@ -204,19 +204,19 @@ impl<'a> Lexer<'a> {
         &mut self,
         code: &'static str,
         range: Range<usize>,
-        message: String,
-    ) -> &mut Diagnostic {
-        let at = self.diags.len();
-        self.diags.push(Diagnostic::error(
-            code,
-            &Span {
-                source: self.source,
-                range,
-            },
-            message,
-        ));
-        #[allow(clippy::indexing_slicing)] // pushed above
-        &mut self.diags[at]
+        message: impl Into<String>,
+        hint: Option<&str>,
+    ) {
+        let source = self.source;
+        let mut diag = Diagnostic::error(code, &Span { source, range }, message);
+        diag.hint = hint.map(str::to_owned);
+        self.diags.push(diag);
+    }
+
+    /// Reports a number that is too large.
+    fn overflow(&mut self, range: Range<usize>, number: &str) {
+        let message = format!("{number} does not fit in a 64-bit int");
+        self.error(code::BAD_NUMBER, range, message, None);
     }
 
     /// Skips white space and comments; false at the end.
@@ -246,8 +246,8 @@ impl<'a> Lexer<'a> {
             Some(end) => self.at += end + 4,
             None => {
                 let range = self.at..self.at + 2;
-                self.error(code::OPEN_COMMENT, range, "unterminated comment".to_owned())
-                    .hint = Some("close it with */".to_owned());
+                let hint = Some("close it with */");
+                self.error(code::OPEN_COMMENT, range, "unterminated comment", hint);
                 self.at = self.text.len();
             }
         }
@@ -273,11 +273,8 @@ impl<'a> Lexer<'a> {
         } else {
             self.at += c.len_utf8();
             let shown = c.escape_default();
-            self.error(
-                code::BAD_CHAR,
-                start..self.at,
-                format!("unexpected character `{shown}`"),
-            );
+            let message = format!("unexpected character `{shown}`");
+            self.error(code::BAD_CHAR, start..self.at, message, None);
         }
     }
 
@@ -313,25 +310,15 @@ impl<'a> Lexer<'a> {
             };
             let bytes = bytes.filter(|bytes| *bytes < MAX_MAGNITUDE);
             if bytes.is_none() {
-                self.error(
-                    code::BAD_NUMBER,
-                    range,
-                    format!("`{text}{unit}` does not fit in a 64-bit int"),
-                );
+                self.overflow(range, &format!("`{text}{unit}`"));
             }
             return self.push(Tok::Int(bytes.unwrap_or(0)), start);
         }
         if float {
             if !unit.is_empty() {
-                self.error(
-                    code::BAD_UNIT,
-                    range,
-                    format!("invalid number `{text}{unit}`"),
-                )
-                .hint = Some(
-                    "a duration must be a whole number of ns, us, ms, s, m, h, d, w or y"
-                        .to_owned(),
-                );
+                let message = format!("invalid number `{text}{unit}`");
+                let hint = "a duration must be a whole number of ns, us, ms, s, m, h, d, w or y";
+                self.error(code::BAD_UNIT, range, message, Some(hint));
             }
             return self.push(Tok::Float(text.parse().unwrap_or(f64::INFINITY)), start);
         }
@@ -341,25 +328,17 @@ impl<'a> Lexer<'a> {
             (Some(v), Some(ns)) => match v.checked_mul(ns).filter(|v| *v < MAX_MAGNITUDE) {
                 Some(v) => Some(Tok::Duration(v)),
                 None => {
-                    self.error(
-                        code::BAD_NUMBER,
-                        range,
-                        format!("`{text}{unit}` in nanoseconds does not fit in a 64-bit int"),
-                    );
+                    self.overflow(range, &format!("`{text}{unit}` in nanoseconds"));
                     None
                 }
             },
             (None, _) => {
-                self.error(
-                    code::BAD_NUMBER,
-                    range,
-                    format!("`{text}` does not fit in a 64-bit int"),
-                );
+                self.overflow(range, &format!("`{text}`"));
                 None
             }
             (Some(_), None) => {
-                self.error(code::BAD_UNIT, range, format!("unknown unit `{unit}`"))
-                    .hint = Some(UNITS.to_owned());
+                let message = format!("unknown unit `{unit}`");
+                self.error(code::BAD_UNIT, range, message, Some(UNITS));
                 None
             }
         };
@@ -371,12 +350,9 @@ impl<'a> Lexer<'a> {
         self.at += 2 + digits.len();
         let value = u64::from_str_radix(digits, 8).ok();
         if value.is_none_or(|v| v >= MAX_MAGNITUDE) {
-            self.error(
-                code::BAD_NUMBER,
-                start..self.at,
-                format!("`0o{digits}` is not a valid 64-bit octal number"),
-            )
-            .hint = Some("use the digits 0 to 7, as in 0o755".to_owned());
+            let message = format!("`0o{digits}` is not a valid 64-bit octal number");
+            let hint = "use the digits 0 to 7, as in 0o755";
+            self.error(code::BAD_NUMBER, start..self.at, message, Some(hint));
         }
         self.push(Tok::Int(value.unwrap_or(0).min(MAX_MAGNITUDE - 1)), start);
     }
@@ -392,14 +368,9 @@ impl<'a> Lexer<'a> {
             })
             .collect();
         if parsed.is_none() {
-            self.error(
-                code::BAD_BYTES,
-                start..self.at,
-                "a bytes literal must have an even number of hexadecimal digits".to_owned(),
-            )
-            .hint = Some(
-                "0x starts a bytes literal; write an int in decimal or octal (0o755)".to_owned(),
-            );
+            let message = "a bytes literal must have an even number of hexadecimal digits";
+            let hint = "0x starts a bytes literal; write an int in decimal or octal (0o755)";
+            self.error(code::BAD_BYTES, start..self.at, message, Some(hint));
         }
         self.push(Tok::Bytes(parsed.unwrap_or_default()), start);
     }
@@ -426,15 +397,10 @@ impl<'a> Lexer<'a> {
                         Some(len) => skip_to = i + 1 + len,
                         None => {
                             let range = start + i..start + i + 1;
-                            self.error(
-                                code::BAD_ESCAPE,
-                                range,
-                                "unknown escape sequence".to_owned(),
-                            )
-                            .hint = Some(
-                                "the escapes are \\n \\r \\t \\0 \\\\ \\\" \\' \\xHH and \\u{..}"
-                                    .to_owned(),
-                            );
+                            let message = "unknown escape sequence";
+                            let hint =
+                                "the escapes are \\n \\r \\t \\0 \\\\ \\\" \\' \\xHH and \\u{..}";
+                            self.error(code::BAD_ESCAPE, range, message, Some(hint));
                             // A quote after the backslash does not close the string.
                             let next = after.chars().next().filter(|c| *c != '\n');
                             skip_to = i + 1 + next.map_or(0, char::len_utf8);
@@ -449,14 +415,9 @@ impl<'a> Lexer<'a> {
     }
 
     fn open_string(&mut self, start: usize, out: Vec<u8>, quote: char) {
-        self.error(
-            code::OPEN_STRING,
-            start..start + 1,
-            "unterminated string".to_owned(),
-        )
-        .hint = Some(format!(
-            "close it with {quote} on the same line; write a newline as \\n"
-        ));
+        let hint = format!("close it with {quote} on the same line; write a newline as \\n");
+        let range = start..start + 1;
+        self.error(code::OPEN_STRING, range, "unterminated string", Some(&hint));
         self.push(Tok::Str(out), start);
     }
 }
