@@ -111,6 +111,14 @@ pub enum RelKind {
     Tick,
 }
 
+impl RelKind {
+    /// A view that is not an invariant.
+    pub(crate) fn view(kept: bool) -> RelKind {
+        let invariant = false;
+        RelKind::View { kept, invariant }
+    }
+}
+
 /// A table's durability and replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableClass {
@@ -129,6 +137,14 @@ pub struct Column {
     pub ty: Type,
     /// Merge instead of replace.
     pub lattice: Option<Lattice>,
+}
+
+impl Column {
+    /// A column that does not merge.
+    pub(crate) fn new(name: impl Into<String>, ty: Type) -> Column {
+        let (name, lattice) = (name.into(), None);
+        Column { name, ty, lattice }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -451,19 +467,8 @@ impl Relation {
 
     /// A view that a rewrite adds, with columns of type `any`.
     pub fn untyped_view(name: String, columns: usize, kept: bool, span: &Span) -> Relation {
-        let column = |at| Column {
-            name: format!("c{at}"),
-            ty: Type::Any,
-            lattice: None,
-        };
-        let invariant = false;
-        let columns = (0..columns).map(column).collect();
-        Relation::local(
-            name,
-            RelKind::View { kept, invariant },
-            columns,
-            span.clone(),
-        )
+        let columns = (0..columns).map(|at| Column::new(format!("c{at}"), Type::Any));
+        Relation::local(name, RelKind::view(kept), columns.collect(), span.clone())
     }
 
     /// Rows are derived, and maintained by the node.

@@ -36,11 +36,7 @@ const SYSTEM: &[(&str, &[(&str, Type)])] = &[
 impl Checker<'_> {
     pub(super) fn declare_system(&mut self) {
         for (name, columns) in SYSTEM {
-            let column = |(name, ty): &(&str, Type)| Column {
-                name: (*name).to_owned(),
-                ty: *ty,
-                lattice: None,
-            };
+            let column = |(name, ty): &(&str, Type)| Column::new(*name, *ty);
             let columns: Vec<Column> = columns.iter().map(column).collect();
             let kind = if *name == "sys_tick" {
                 RelKind::Tick
@@ -174,10 +170,7 @@ impl Checker<'_> {
     }
 
     fn kind(&mut self, decl: &Decl, views: &BTreeSet<String>) -> RelKind {
-        let view = RelKind::View {
-            kept: false,
-            invariant: false,
-        };
+        let view = RelKind::view(false);
         let event = RelKind::Event { timer_ns: None };
         let mut class = TableClass::Local;
         let allowed: &[&str] = match decl.kind {
@@ -420,11 +413,7 @@ impl Checker<'_> {
             let named = label.or(arg.variable()).map(str::to_owned);
             let fresh = named.filter(|n| columns.iter().all(|c| c.name != *n));
             let name = fresh.unwrap_or_else(|| format!("c{at}"));
-            columns.push(Column {
-                name,
-                ty: Type::Any,
-                lattice: None,
-            });
+            columns.push(Column::new(name, Type::Any));
         }
         let kind = if self.reads_event(body) {
             RelKind::Event { timer_ns: None }

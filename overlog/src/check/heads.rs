@@ -409,10 +409,7 @@ impl Checker<'_> {
             .count()
             + 1;
         let columns: Vec<Column> = self.relation(rel).columns.clone();
-        let kind = RelKind::View {
-            kept: true,
-            invariant: false,
-        };
+        let kind = RelKind::view(true);
         let name = format!("$edge_{number}");
         let relation = Relation::local(name, kind, columns, span.clone());
         self.add_relation(relation, RelationInfo::read_only().kept())

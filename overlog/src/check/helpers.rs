@@ -3,7 +3,7 @@
 use super::expand::Expander;
 use super::prepare::MAX_PARTS;
 use super::{Checker, RelationInfo, head_totals};
-use crate::ast::{Arg, ArgValue, Atom, DeclKind, ExprKind, Item, Modifier, Term};
+use crate::ast::{Arg, Atom, DeclKind, ExprKind, Item, Modifier, Term};
 use crate::definitions::Named;
 use crate::diag::code;
 use crate::ir::{Column, RelId, RelKind, Relation, Type};
@@ -97,16 +97,12 @@ impl Checker<'_> {
         }
         let names = self.answer_columns(&head.args);
         let column = |(at, (name, arg)): (usize, (String, &Arg))| {
-            let constant =
-                matches!(&arg.value, ArgValue::Expr(e) if matches!(e.kind, ExprKind::Const(_)));
-            Column {
-                name: if constant && arg.name.is_none() {
-                    format!("c{at}")
-                } else {
-                    name
-                },
-                ty: Type::Any,
-                lattice: None,
+            let is_constant = arg
+                .expr()
+                .is_some_and(|e| matches!(e.kind, ExprKind::Const(_)));
+            match is_constant && arg.name.is_none() {
+                true => Column::new(format!("c{at}"), Type::Any),
+                false => Column::new(name, Type::Any),
             }
         };
         let columns = names
@@ -115,10 +111,7 @@ impl Checker<'_> {
             .enumerate()
             .map(column)
             .collect();
-        let kind = RelKind::View {
-            kept: false,
-            invariant: false,
-        };
+        let kind = RelKind::view(false);
         let relation = Relation::local(head.rel.text.clone(), kind, columns, head.rel.span.clone());
         self.add_relation(
             relation,

@@ -88,13 +88,7 @@ impl Checker<'_> {
     pub(super) fn key_invariants(&mut self) {
         for id in self.ids() {
             let relation = self.relation(id).clone();
-            let kept = matches!(
-                relation.kind,
-                RelKind::View {
-                    kept: true,
-                    invariant: false
-                }
-            );
+            let kept = relation.kind == RelKind::view(true);
             let partial = relation.keys.len() < relation.columns.len();
             if kept && partial && self.info(id).keyed && !relation.has_lattice() {
                 self.key_invariant(id, &relation);

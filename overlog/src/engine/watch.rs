@@ -21,10 +21,7 @@ pub fn extend(program: &Program, rule: &Rule, functions: &[Function]) -> (Progra
     for rel in &lazy {
         let mut copy = program.relation(*rel).clone();
         copy.name = format!("${}_{}", copy.name, extended.relations.len());
-        copy.kind = RelKind::View {
-            kept: true,
-            invariant: false,
-        };
+        copy.kind = RelKind::view(true);
         let id = extended.add_relation(copy);
         renamed.insert(*rel, id);
         made.push(id);

@@ -36,11 +36,7 @@ impl Projection {
             ..column.clone()
         }));
         if self.has_duplicates {
-            columns.push(Column {
-                name: "Key".to_owned(),
-                ty: Type::Bool,
-                lattice: None,
-            });
+            columns.push(Column::new("Key", Type::Bool));
         }
         let kind = RelKind::Table(TableClass::Volatile);
         let mut relation = Relation::local(source.name.clone(), kind, columns, source.span.clone());
