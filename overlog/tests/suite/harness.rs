@@ -26,6 +26,23 @@ macro_rules! on_all_engines {
     };
 }
 
+/// Implements the methods of [`Subject`] that change a node by calling those of the node itself, or of one in a field.
+macro_rules! forward_runs {
+    ($($field:tt)?) => {
+        fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
+            self$(.$field)?.restore(rel, rows)
+        }
+
+        fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
+            self$(.$field)?.start(new, time)
+        }
+
+        fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
+            self$(.$field)?.run(inputs, time)
+        }
+    };
+}
+
 /// The program, or a panic with what is wrong in it.
 pub fn program(text: &str) -> Arc<Program> {
     match check(text) {

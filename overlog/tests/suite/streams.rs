@@ -102,17 +102,7 @@ impl Subject for Queried {
         })
     }
 
-    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        self.node.restore(rel, rows)
-    }
-
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        self.node.start(new, time)
-    }
-
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        self.node.run(inputs, time)
-    }
+    forward_runs!(node);
 
     fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         let node = &mut self.node;

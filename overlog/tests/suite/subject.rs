@@ -27,17 +27,7 @@ impl Subject for overlog::oracle::Node {
         overlog::oracle::Node::new(program, options)
     }
 
-    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        self.restore(rel, rows)
-    }
-
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        self.start(new, time)
-    }
-
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        self.run(inputs, time)
-    }
+    forward_runs!();
 
     fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         overlog::oracle::Node::rows(self, rel)
@@ -57,17 +47,7 @@ impl Subject for overlog::node::Node {
         overlog::node::Node::new(program, options)
     }
 
-    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        self.restore(rel, rows)
-    }
-
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        self.start(new, time)
-    }
-
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        self.run(inputs, time)
-    }
+    forward_runs!();
 
     fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         self.rows(rel)
@@ -133,17 +113,7 @@ impl<S: Setup> Subject for Variant<S> {
         Ok(Variant(Node::of(&planned, options)?, PhantomData))
     }
 
-    fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
-        self.0.restore(rel, rows)
-    }
-
-    fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
-        self.0.start(new, time)
-    }
-
-    fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        self.0.run(inputs, time)
-    }
+    forward_runs!(0);
 
     fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         self.0.rows(rel)
