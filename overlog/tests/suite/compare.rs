@@ -1,12 +1,12 @@
 //! Runs two nodes side by side, and reports where they differ.
 
 use super::generator::{Choices, Kind, RELS, Rel, constant};
-use super::harness::{check, events, show};
+use super::harness::{events, show};
 use super::subject::Subject;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Action, BinaryOp, Expr, Program, RelId, RelKind, TableClass, Term};
+use overlog::parser::literal;
 use overlog::{Row, Value};
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,29 +60,17 @@ pub fn steps(program: &Program, all: &[Vec<u8>]) -> Vec<Step> {
     all.iter().map(step).collect()
 }
 
-/// A value from its literal, by way of a program with a fact.
+/// The rows of inputs that are given as literals.
 fn rows(inputs: &[(String, Vec<String>)], program: &Program) -> Vec<(RelId, Row)> {
     let mut out = Vec::new();
     for (name, args) in inputs {
         let Some(rel) = program.find(name) else {
             continue;
         };
-        let values: Vec<Value> = args.iter().map(|a| literal(a)).collect();
+        let values: Vec<Value> = args.iter().map(|a| literal(a).unwrap()).collect();
         out.push((rel, Row::new(&values)));
     }
     out
-}
-
-fn literal(text: &str) -> Value {
-    thread_local! {
-        // The same few literals make all inputs.
-        static KNOWN: RefCell<BTreeMap<String, Value>> = RefCell::default();
-    }
-    let read = || {
-        let program = check(&format!("table t(A: any); t({text});")).unwrap();
-        program.facts[0].row[0].clone()
-    };
-    KNOWN.with_borrow_mut(|known| known.entry(text.to_owned()).or_insert_with(read).clone())
 }
 
 const WALL: i64 = 1_700_000_000_000_000_000;

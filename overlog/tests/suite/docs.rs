@@ -8,6 +8,7 @@
 use super::harness::{Host, show};
 use super::subject::Subject;
 use overlog::Value;
+use overlog::parser::literal;
 
 const PAGE: &str = include_str!("../../../docs/OVERLOG.md");
 
@@ -44,28 +45,20 @@ fn sessions() -> Vec<Session> {
 }
 
 /// The name and the values of `open("ada", 3)`.
-fn event<S: Subject>(text: &str) -> (&str, Vec<Value>) {
+fn event(text: &str) -> (&str, Vec<Value>) {
     let (name, rest) = text.split_once('(').expect("an event with arguments");
     let columns = rest
         .trim_end()
         .strip_suffix(')')
         .expect("a closing bracket");
-    let width = (1..20).find(|width| {
-        let declared: Vec<String> = (0..*width).map(|c| format!("C{c}: any")).collect();
-        super::harness::check(&format!("view v({});\nv({columns});", declared.join(", "))).is_ok()
-    });
-    let declared: Vec<String> = (0..width.expect("constants"))
-        .map(|c| format!("C{c}: any"))
-        .collect();
-    let mut host = Host::<S>::new(&format!("view v({});\nv({columns});", declared.join(", ")));
-    let rel = host.rel("v");
-    (name.trim(), host.node.rows(rel).unwrap()[0].values())
+    let values = literal(&format!("[{columns}]")).expect("constants");
+    (name.trim(), values.as_list().unwrap().to_vec())
 }
 
 /// What one line of a session gives.
 fn answer<S: Subject>(host: &mut Host<S>, line: &str) -> Vec<String> {
     if let Some(events) = line.strip_prefix("> ") {
-        let events: Vec<_> = events.split(';').map(event::<S>).collect();
+        let events: Vec<_> = events.split(';').map(event).collect();
         host.run(&events);
         let given = |name: &str, row: &str| {
             events.iter().any(|(n, values)| {
