@@ -1,6 +1,6 @@
 //! Kept views with correlated aggregates, which are evaluated for each changed key.
 
-use super::compare::{Step, agree};
+use super::compare::{Input, agree, runs_or_restarts};
 use super::harness::{Host, program};
 use overlog::Value;
 use overlog::node::Node;
@@ -32,8 +32,6 @@ const VIEWS: &str = "view short(Id: int, Have: int) kept;
 const READERS: &str = "event ask(What: int); event answer(A: int, B: int);
     answer(H, N) :- ask(1), shorts(H, N); answer(I, M) :- ask(2), best(I, M); answer(R, N) :- ask(3), ranks(R, N);";
 
-type Input = (&'static str, Vec<i64>);
-
 fn runs() -> impl Strategy<Value = Vec<(Vec<Input>, u8)>> {
     let name = prop_oneof![
         3 => Just("put_order"), 1 => Just("del_order"),
@@ -56,12 +54,7 @@ proptest! {
     fn correlated_aggregates_agree_with_the_oracle(runs in runs()) {
         let observer = "event late(Id: int); late(I) :- short#insert(I);";
         let program = program(&format!("{TABLES} {VIEWS} {observer}"));
-        let literals = |(name, row): &Input| (name.to_string(), row.iter().map(i64::to_string).collect());
-        let step = |(inputs, choice): &(Vec<Input>, u8)| match choice {
-            0 => Step::Restart,
-            _ => Step::Run(inputs.iter().map(literals).collect()),
-        };
-        let steps: Vec<Step> = runs.iter().map(step).collect();
+        let steps = runs_or_restarts(&runs);
         agree::<Node, Oracle>(&program, &program, &steps).map_err(TestCaseError::fail)?;
     }
 
@@ -98,9 +91,7 @@ fn a_view_of_exceptions_stores_nothing_for_other_keys() {
     }
     n.run(&[("put_order", row![100, 5, 1])]);
     assert_eq!(n.rows("short"), ["100, 0"]);
-    let all = n.node.dataflow_statistics();
-    let rows = |name| all.iter().find(|flow| flow.name == name).unwrap().rows;
-    assert_eq!((rows("short"), rows("best")), (1, 0));
+    assert_eq!((n.stored("short"), n.stored("best")), (1, 0));
 }
 
 #[test]
@@ -108,16 +99,12 @@ fn a_view_that_was_never_read_is_filled_in_steps() {
     let mut n = Host::<Node>::with(&format!("{TABLES} {VIEWS}"), |options| {
         options.recent_rows = 1
     });
-    let stored = |n: &Host<Node>| {
-        let all = n.node.dataflow_statistics();
-        all.iter().find(|flow| flow.name == "short").unwrap().rows
-    };
     for id in 0..100 {
         n.run(&[("put_order", row![id, 5, 1])]);
     }
-    assert_eq!(stored(&n), 0);
+    assert_eq!(n.stored("short"), 0);
     assert!(n.node.backfill(30));
-    assert_eq!(stored(&n), 30);
+    assert_eq!(n.stored("short"), 30);
     n.run(&[("put_part", row![29, 1, 5]), ("put_part", row![30, 1, 5])]);
     assert!(!n.node.backfill(70));
     assert_eq!(n.rows("short").len(), 98);

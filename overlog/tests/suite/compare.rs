@@ -18,6 +18,20 @@ pub enum Step {
     Restart,
 }
 
+/// An event whose columns are ints.
+pub type Input = (&'static str, Vec<i64>);
+
+/// The runs as steps, with a restart in place of each whose number is 0.
+pub fn runs_or_restarts(runs: &[(Vec<Input>, u8)]) -> Vec<Step> {
+    let literals =
+        |(name, row): &Input| (name.to_string(), row.iter().map(i64::to_string).collect());
+    let step = |(inputs, choice): &(Vec<Input>, u8)| match choice {
+        0 => Step::Restart,
+        _ => Step::Run(inputs.iter().map(literals).collect()),
+    };
+    runs.iter().map(step).collect()
+}
+
 /// Random inputs for the events of a program.
 pub fn steps(program: &Program, all: &[Vec<u8>]) -> Vec<Step> {
     let filled = |name: &str| program.find(name).is_some();
@@ -233,11 +247,12 @@ fn may_fail(e: &Expr) -> bool {
     }
 }
 
+fn all<T>(items: &[T], text: impl Fn(&T) -> String) -> String {
+    Vec::from_iter(items.iter().map(text)).join(" ")
+}
+
 fn state(rows: &[Row]) -> String {
-    rows.iter()
-        .map(|r| format!("({})", show(r)))
-        .collect::<Vec<_>>()
-        .join(" ")
+    all(rows, |row| format!("({})", show(row)))
 }
 
 /// The parts of an output, each as text. The words of an error are the evaluator's own, so only its rule counts, once.
@@ -250,7 +265,7 @@ fn plain(output: &Result<Output, RunError>, program: &Program) -> Vec<(&'static 
         Err(other) => return vec![("outcomes", other.to_string())],
     };
     let name = |rel: RelId| program.relation(rel).name.as_str();
-    let all = |items: Vec<String>| items.join(" ");
+    let atom = |name: &str, row: &Row| format!("{name}({})", show(row));
     // Where the engine reports more, or less, than it should: tests of their own say so.
     let loose = |rule: &str| {
         program.rules.iter().any(|r| {
@@ -268,48 +283,28 @@ fn plain(output: &Result<Output, RunError>, program: &Program) -> Vec<(&'static 
         ("outcomes", "a run".to_owned()),
         (
             "observed events",
-            all(o
-                .observed
-                .iter()
-                .map(|(r, row)| format!("{}({})", name(*r), show(row)))
-                .collect()),
+            all(&o.observed, |(r, row)| atom(name(*r), row)),
         ),
-        (
-            "rules with errors",
-            all(failed.into_iter().map(str::to_owned).collect()),
-        ),
+        ("rules with errors", Vec::from_iter(failed).join(" ")),
         (
             "conflicts",
-            all(o
-                .conflicts
-                .iter()
-                .map(|(t, w, l)| format!("{t}({}; {})", show(w), show(l)))
-                .collect()),
+            all(&o.conflicts, |(t, w, l)| {
+                format!("{t}({}; {})", show(w), show(l))
+            }),
         ),
         (
             "changes",
-            all(o
-                .changes
-                .iter()
-                .map(|c| format!("{}{}({})", sign(c.insert), name(c.rel), show(&c.row)))
-                .collect()),
+            all(&o.changes, |c| {
+                format!("{}{}", sign(c.insert), atom(name(c.rel), &c.row))
+            }),
         ),
         (
             "messages",
-            all(o
-                .messages
-                .iter()
-                .map(|m| format!("{}({}) to {}", name(m.rel), show(&m.row), m.to))
-                .collect()),
+            all(&o.messages, |m| {
+                format!("{} to {}", atom(name(m.rel), &m.row), m.to)
+            }),
         ),
-        (
-            "violations",
-            all(o
-                .violations
-                .iter()
-                .map(|(n, row)| format!("{n}({})", show(row)))
-                .collect()),
-        ),
+        ("violations", all(&o.violations, |(n, row)| atom(n, row))),
         ("watch lines", o.watch.join("\n")),
         ("ticks", o.ticks.to_string()),
         ("run numbers", o.run.to_string()),

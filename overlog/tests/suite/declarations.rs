@@ -2,6 +2,7 @@
 
 use super::harness::Host;
 use super::subject::Subject;
+use overlog::Value;
 
 on_all_engines!(
     a_table_without_keys_is_a_set,
@@ -49,17 +50,9 @@ fn min_or_and_and_set_columns_merge<S: Subject>() {
         "table t(A: int, L: min<int>, O: or, N: and, S: set<int>) keys(A);
          event e(A: int, L: int, B: bool, S: list); t(A, L, B, B, S) :- e(A, L, B, S);",
     );
-    let list = |items: &[i64]| {
-        overlog::Value::list(
-            items
-                .iter()
-                .map(|i| overlog::Value::Int(*i))
-                .collect::<Vec<_>>(),
-        )
-    };
-    n.run(&[("e", row![1, 5, true, list(&[3, 1, 3])])]);
+    n.run(&[("e", row![1, 5, true, Value::list(row![3, 1, 3])])]);
     assert_eq!(n.rows("t"), ["1, 5, true, true, [1, 3]"]);
-    n.run(&[("e", row![1, 7, false, list(&[2])])]);
+    n.run(&[("e", row![1, 7, false, Value::list(row![2])])]);
     assert_eq!(n.rows("t"), ["1, 5, true, false, [1, 2, 3]"]);
 }
 

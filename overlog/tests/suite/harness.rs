@@ -3,8 +3,8 @@
 use super::subject::Subject;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::check::{CompileOptions, Sources, compile};
-use overlog::ir::{Program, RelId};
-use overlog::{Row, Value};
+use overlog::ir::{Program, RelId, RelKind};
+use overlog::{Prepared, Row, Value, prepare_query};
 use std::sync::Arc;
 
 /// Values from literals: `row![1, "a", list]`.
@@ -58,6 +58,22 @@ pub fn check(text: &str) -> Result<Program, String> {
     compile("test.olg", &sources, &[], CompileOptions::default())
         .map(|(program, _)| program)
         .map_err(|d| d.render())
+}
+
+/// The query, or a panic with what is wrong in it.
+pub fn prepare(program: &Program, text: &str) -> Prepared {
+    prepare_query(program, text, &overlog::Host::default()).unwrap_or_else(|why| panic!("{why}"))
+}
+
+/// The program with all views on demand.
+pub fn all_lazy(program: &Program) -> Program {
+    let mut lazy = program.clone();
+    for relation in &mut lazy.relations {
+        if let RelKind::View { kept, .. } = &mut relation.kind {
+            *kept = false;
+        }
+    }
+    lazy
 }
 
 /// The address of the node under test.
@@ -203,10 +219,18 @@ impl<S: Subject> Host<S> {
     }
 }
 
+impl Host<overlog::Node> {
+    /// The rows that the dataflow of a kept view stores.
+    pub fn stored(&self, view: &str) -> u64 {
+        let all = self.node.dataflow_statistics();
+        all.iter().find(|flow| flow.name == view).unwrap().rows
+    }
+}
+
 /// All events that the host can observe.
 pub fn events(program: &Program) -> Vec<RelId> {
     let event = |r: &overlog::ir::Relation| {
-        matches!(r.kind, overlog::ir::RelKind::Event { .. }) && !r.name.starts_with("sys_")
+        matches!(r.kind, RelKind::Event { .. }) && !r.name.starts_with("sys_")
     };
     (0..)
         .map(RelId)

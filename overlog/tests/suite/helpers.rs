@@ -44,14 +44,7 @@ fn answer(text: &str) -> String {
         sources,
     };
     let mut node = oracle::Node::new(program, Options::new(Value::addr("me"))).unwrap();
-    node.start(
-        true,
-        Time {
-            wall_ns: 0,
-            mono_ns: 0,
-        },
-    )
-    .unwrap();
+    node.start(true, Time::default()).unwrap();
     let rows: Vec<String> = node.query(&query).unwrap().iter().map(show).collect();
     format!("{}: {}", query.columns.join(" "), rows.join("; "))
 }

@@ -1,12 +1,12 @@
 //! Views that are evaluated once on several workers: their rows against the oracle, their errors and their limits.
 
 use super::compare::{Seen, Stored};
-use super::harness::{program, show};
+use super::harness::{all_lazy, prepare, program, show};
 use super::properties::for_all_seeing;
 use overlog::api::{Options, Time};
-use overlog::ir::{RelId, RelKind};
+use overlog::ir::RelId;
 use overlog::oneshot::{Evaluation, Settings, evaluate, select};
-use overlog::{Host, Value, oracle, prepare_query};
+use overlog::{Value, oracle};
 use std::sync::Arc;
 
 fn settings(workers: usize) -> Settings {
@@ -27,12 +27,7 @@ fn random_views_agree_with_the_oracle() {
                 _ = oracle.step(step);
             }
             // Every view is derived here, from the tables alone.
-            let (mut lazy, mut seen) = (overlog::Program::clone(&compiled), Seen::new());
-            for relation in &mut lazy.relations {
-                if let RelKind::View { kept, .. } = &mut relation.kind {
-                    *kept = false;
-                }
-            }
+            let (lazy, mut seen) = (all_lazy(&compiled), Seen::new());
             for (rel, view) in (0..)
                 .map(RelId)
                 .zip(&lazy.relations)
@@ -73,8 +68,7 @@ fn on_graph(text: &str, settings: &Settings, is_checked: bool) -> Result<Evaluat
         "table edge(A: int, B: int); {}",
         String::from_iter(edges)
     ));
-    let query =
-        prepare_query(&tables, text, &Host::default()).unwrap_or_else(|errors| panic!("{errors}"));
+    let query = prepare(&tables, text);
     let known = if is_checked {
         query.program.clone()
     } else {

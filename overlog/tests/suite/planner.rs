@@ -1,12 +1,12 @@
 //! Queries and subscriptions on a tree of files: their results against the oracle, and their cost in counted steps.
 
-use super::harness::{program, show};
+use super::harness::{prepare, program, show};
 use super::streams::{LIMITS, Mirror, drain, select};
 use overlog::api::{Options, Time};
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Tree};
-use overlog::{Host, Prepared, Row, Value, oracle, prepare_query};
+use overlog::{Prepared, Row, Value, oracle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -181,8 +181,7 @@ impl Fs {
     }
 
     fn prepare(&self, text: &str) -> Prepared {
-        prepare_query(&self.program, text, &Host::default())
-            .unwrap_or_else(|d| panic!("{}", d.render()))
+        prepare(&self.program, text)
     }
 
     fn oracle(&self, query: &Prepared) -> Vec<Row> {

@@ -3,12 +3,13 @@
 mod verify;
 
 use super::compare::{Seen, Step, Stored};
-use super::harness::Host;
+use super::harness::{Host, prepare};
 use super::properties::for_all_seeing;
+use super::streams::drain;
 use overlog::ir::Program;
 use overlog::node::Node;
-use overlog::query::{Limits, Status};
-use overlog::{Prepared, Row, Value, oracle, prepare_query, provenance};
+use overlog::query::Limits;
+use overlog::{Row, Value, oracle, provenance};
 use std::iter::Peekable;
 use std::sync::Arc;
 use verify::Verifier;
@@ -44,11 +45,6 @@ fn forest(rows: &mut Peekable<impl Iterator<Item = Vec<Value>>>, depth: i64) -> 
     trees
 }
 
-fn prepare(program: &Program, text: &str) -> Prepared {
-    prepare_query(program, text, &overlog::Host::default())
-        .unwrap_or_else(|e| panic!("{}", e.render()))
-}
-
 fn explain(node: &mut Node, query: &str) -> Vec<Tree> {
     let limits = Limits {
         steps: 100_000_000,
@@ -56,17 +52,11 @@ fn explain(node: &mut Node, query: &str) -> Vec<Tree> {
     };
     let query = prepare(node.program(), query);
     let mut stream = provenance::why(node, &query, 20, limits).unwrap();
-    let mut rows = Vec::new();
-    loop {
-        let page = node.advance(&mut stream, 500).unwrap();
-        rows.extend(page.added);
-        if matches!(page.status, Status::Finished) {
-            let mut rows = rows.iter().map(Row::values).peekable();
-            let trees = forest(&mut rows, 0);
-            assert_eq!(rows.next(), None, "not in preorder");
-            return trees;
-        }
-    }
+    let rows = drain(node, &mut stream).unwrap();
+    let mut rows = rows.iter().map(Row::values).peekable();
+    let trees = forest(&mut rows, 0);
+    assert_eq!(rows.next(), None, "not in preorder");
+    trees
 }
 
 fn flatten(trees: &[Tree]) -> Vec<&Tree> {

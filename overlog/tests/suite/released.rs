@@ -1,23 +1,17 @@
 //! Deprecated items still compute their results.
 #![allow(deprecated)]
 
+use super::harness;
 use overlog::engine::lazy::{Ahead, HeadPlan, HeadRows, LazyViews};
 use overlog::engine::{machine::Machine, state::State, watch};
 use overlog::plan::{self, Schedule};
-use overlog::{CompileOptions, Node, Options, Program, Row, Sources, Time, Value, compile};
+use overlog::{Node, Options, Program, Row, Time, Value};
 use std::sync::Arc;
 
 /// The last rule counts the three rows of a lazy view.
 fn program() -> Arc<Program> {
-    let mut sources = Sources::new();
-    sources.add(
-        "p.olg",
+    harness::program(
         "view v(A: int) lazy; view n(N: int) lazy; v(1); v(2); v(5); n(count<A>) :- v(A);",
-    );
-    Arc::new(
-        compile("p.olg", &sources, &[], CompileOptions::default())
-            .unwrap()
-            .0,
     )
 }
 
@@ -31,14 +25,7 @@ fn watch_adds_a_rule_as_a_kept_view() {
         [(vec![views[0]], false), (vec![views[1]], false)]
     );
     let mut node = Node::new(Arc::new(extended), Options::new(Value::addr("a"))).unwrap();
-    node.start(
-        true,
-        Time {
-            wall_ns: 0,
-            mono_ns: 0,
-        },
-    )
-    .unwrap();
+    node.start(true, Time::default()).unwrap();
     assert_eq!(node.rows(views[1]).unwrap(), [Row::new(&[Value::Int(3)])]);
 }
 

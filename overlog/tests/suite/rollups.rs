@@ -1,6 +1,6 @@
 //! Rollups: kept views that sum over the subtrees of a forest.
 
-use super::compare::{Step, agree};
+use super::compare::{Input, agree, runs_or_restarts};
 use super::harness::{Host, check, program};
 use super::subject::Subject;
 use overlog::Value;
@@ -38,8 +38,6 @@ const READERS: &str = "event ask(What: int); event answer(A: int, B: int);
     answer(T, O + N) :- ask(1), both(T, O, N); answer(T, R) :- ask(2), small(_, T, R);
     answer(N, I) :- ask(3), items(N, I);";
 
-type Input = (&'static str, Vec<i64>);
-
 /// Few IDs, so that there are cycles and missing parents.
 fn input() -> impl Strategy<Value = Input> {
     let node = prop::collection::vec(0..8_i64, 2);
@@ -67,12 +65,7 @@ proptest! {
     #[test]
     fn rollups_agree_with_the_oracle(runs in runs()) {
         let program = program(&format!("{FOREST} {TOTAL} {MORE} {OBSERVER}"));
-        let literals = |(name, row): &Input| (name.to_string(), row.iter().map(i64::to_string).collect());
-        let step = |(inputs, choice): &(Vec<Input>, u8)| match choice {
-            0 => Step::Restart,
-            _ => Step::Run(inputs.iter().map(literals).collect()),
-        };
-        let steps: Vec<Step> = runs.iter().map(step).collect();
+        let steps = runs_or_restarts(&runs);
         agree::<Node, Oracle>(&program, &program, &steps).map_err(TestCaseError::fail)?;
     }
 
@@ -105,20 +98,16 @@ proptest! {
 fn a_lagging_rollup_defers_a_bounded_number_of_nodes() {
     let text = format!("{FOREST} {}", TOTAL.replace("<Size>", "<Size % 1000>"));
     let mut n = Host::<Node>::with(&text, |options| options.recent_rows = 1);
-    let stored = |n: &Host<Node>| {
-        let all = n.node.dataflow_statistics();
-        all.iter().find(|flow| flow.name == "total").unwrap().rows
-    };
     n.run(&[("put_node", row![0, 0])]);
     for id in 0..300 {
         n.run(&[("put_item", row![id, 0, 2])]);
     }
-    assert_eq!(stored(&n), 0);
+    assert_eq!(n.stored("total"), 0);
     assert_eq!(n.rows("total"), ["0, 300, 600"]);
     for id in 1..5_000 {
         n.run(&[("put_node", row![id, 0])]);
     }
-    assert!(stored(&n) > 4_000, "{}", stored(&n));
+    assert!(n.stored("total") > 4_000, "{}", n.stored("total"));
 }
 
 fn a_sum_beyond_64_bits_drops_only_its_group<S: Subject>() {

@@ -51,15 +51,6 @@ on_all_engines!(
     a_head_at_the_bodys_location_is_no_message,
 );
 
-fn list(items: &[i64]) -> overlog::Value {
-    overlog::Value::list(
-        items
-            .iter()
-            .map(|i| overlog::Value::Int(*i))
-            .collect::<Vec<_>>(),
-    )
-}
-
 fn the_order_of_the_terms_does_not_matter<S: Subject>() {
     let terms = [
         "e(X)",
@@ -118,7 +109,7 @@ fn an_element_of_a_list_comes_with_its_position<S: Subject>() {
     let mut n = Host::<S>::new(
         "event e(L: list); event at(I: int, X: any); event in_it(X: any); at(I, X) :- e(L), I, X in L; in_it(X) :- e(L), X in L;",
     );
-    n.run(&[("e", vec![list(&[7, 5, 7])])]);
+    n.run(&[("e", vec![overlog::Value::list(row![7, 5, 7])])]);
     assert_eq!(n.seen("at"), ["0, 7", "1, 5", "2, 7"]);
     assert_eq!(n.seen("in_it"), ["5", "7"]);
 }
@@ -128,7 +119,7 @@ fn an_element_that_is_bound_must_be_equal<S: Subject>() {
         "table t(X: int); t(5); t(6); event e(L: list); event has(X: int); event at(I: int); event n(N: int);
          has(X) :- e(L), t(X), X in L; at(I) :- e(L), S := 7, I, S in L; n(count<*>) :- e(L), 7 in L;",
     );
-    n.run(&[("e", vec![list(&[7, 5, 7])])]);
+    n.run(&[("e", vec![overlog::Value::list(row![7, 5, 7])])]);
     assert_eq!(
         (n.seen("has"), n.seen("at"), n.seen("n")),
         (

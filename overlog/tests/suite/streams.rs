@@ -1,8 +1,9 @@
 //! Drives queries and subscriptions in tests, and presents them as a subject for comparison with the oracle.
 
+use super::harness::{all_lazy, prepare};
 use super::subject::Subject;
 use overlog::api::{Options, Output, RunError, Time};
-use overlog::ir::{Arg, Expr, Program, RelId, RelKind, Term};
+use overlog::ir::{Arg, Expr, Program, RelId, Term};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Status, Stream};
 use overlog::{Host, Prepared, Row, prepare_query};
@@ -81,20 +82,14 @@ pub struct Queried {
 }
 
 fn whole(program: &Program, rel: RelId) -> Prepared {
-    let text = format!("? {}();", program.relation(rel).name);
-    prepare_query(program, &text, &Host::default()).unwrap()
+    prepare(program, &format!("? {}();", program.relation(rel).name))
 }
 
 impl Subject for Queried {
     const NAME: &str = "planner";
 
     fn new(program: Arc<Program>, options: Options) -> Result<Self, RunError> {
-        let mut lazy = Program::clone(&program);
-        for relation in &mut lazy.relations {
-            if let RelKind::View { kept, .. } = &mut relation.kind {
-                *kept = false;
-            }
-        }
+        let lazy = all_lazy(&program);
         Ok(Queried {
             node: Node::new(program, options)?,
             lazy,
