@@ -136,7 +136,7 @@ impl Server {
         let (stop, stopped) = watch::channel(Stop::Run);
         let (ready, is_ready) = oneshot::channel();
         let (end, ended) = watch::channel(None);
-        spawn_thread(io, config, rule_set, stopped, ready, end)?;
+        spawn_thread(io, config, Box::new(rule_set), stopped, ready, end)?;
         Server::wait(stop, is_ready, ended).await
     }
 
@@ -257,6 +257,7 @@ impl Drop for Server {
 }
 
 /// Serves on a thread of its own, with a runtime of its own.
+/// It must not be generic: the whole server would then be compiled in the caller's crate, which is not optimized.
 #[expect(
     clippy::disallowed_methods,
     reason = "the engine has a thread of its own; in a simulated world serve_here takes its place"
@@ -264,7 +265,7 @@ impl Drop for Server {
 fn spawn_thread(
     io: Io,
     config: Config,
-    rule_set: impl FnOnce() -> Result<RuleSet, ServerError> + Send + 'static,
+    rule_set: Box<dyn FnOnce() -> Result<RuleSet, ServerError> + Send>,
     stopped: watch::Receiver<Stop>,
     ready: oneshot::Sender<Result<Started, ServerError>>,
     end: watch::Sender<Ended>,
