@@ -69,7 +69,7 @@ const APPLY_DELAY_NS: i64 = 20_000_000;
 /// How long the engine may apply slots before the connections get a turn.
 const TURN_NS: u64 = 250_000;
 
-/// NameNodes compare their digests after the multiples of this slot number. It must be the same in all releases.
+/// `EVERY` in `rules/paxos/divergence.olg`. The digest of another slot would only wake rules that discard it.
 const DIGEST_SLOTS: u64 = 16;
 
 /// How long the loop sleeps at most.
