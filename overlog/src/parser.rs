@@ -313,6 +313,7 @@ fn list<T>(
     loop {
         out.push(element(parser)?);
         if parser.eat(close) {
+            out.shrink_to_fit();
             return Ok(out);
         }
         if !parser.eat(&Tok::Comma) {

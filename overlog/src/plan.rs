@@ -225,7 +225,7 @@ impl Planner<'_> {
     /// Plans an event rule: each positive event atom as driver.
     pub fn event_rule(&mut self, id: RuleId, rule: &Rule) -> Result<EventRule, RunError> {
         let events: Vec<(usize, &Atom)> = order::positive_events(self.program, &rule.body);
-        let mut drivers = Vec::new();
+        let mut drivers = Vec::with_capacity(events.len());
         for (at, atom) in &events {
             let mut bound = BTreeSet::new();
             let cols = columns(&atom.args, &mut bound);
@@ -295,7 +295,7 @@ impl Planner<'_> {
     ) -> Result<Body, RunError> {
         let ordered = order::order_terms(self.program, self.indexes, terms, bound)
             .map_err(|reason| RunError::plan(&rule.name, reason))?;
-        let mut steps = Vec::new();
+        let mut steps = Vec::with_capacity(ordered.len());
         for term in ordered {
             let step = self.step(rule, term, bound, terms)?;
             steps.push(step);

@@ -25,19 +25,22 @@ pub fn compile(
     checker.program.functions = functions.to_vec();
     checker.diags = loaded.diags;
     checker.broken = loaded.broken;
-    checker.items(&loaded.items);
+    checker.items(loaded.items);
     checker.finish()
 }
 
 impl<'a> Checker<'a> {
-    fn items(&mut self, items: &[Item]) {
+    /// Syntax is freed as early as possible. It is several times the size of the program, and the allocator seldom
+    /// returns a peak to the system.
+    fn items(&mut self, parsed: Vec<Item>) {
         self.declare_system();
-        let items = &expand::Expander::new(self).program(items);
-        self.declare_all(items);
-        self.declare_aliases(items);
+        let items = expand::Expander::new(self).program(&parsed);
+        drop(parsed);
+        self.declare_all(&items);
+        self.declare_aliases(&items);
         self.check_functions();
-        self.name_rules(items);
-        for item in items {
+        self.name_rules(&items);
+        for item in &items {
             let before = self.diags.len();
             if let Item::Invariant {
                 name,
@@ -52,7 +55,7 @@ impl<'a> Checker<'a> {
         }
         for item in items {
             let before = self.diags.len();
-            match item {
+            match &item {
                 Item::Rule(rule) => {
                     self.rule(rule);
                     self.add_call_sites(before, &rule.span);

@@ -218,6 +218,7 @@ impl Parser {
             terms.push(self.term()?);
         }
         terms.append(&mut self.subqueries);
+        terms.shrink_to_fit();
         match self.peek() {
             Tok::Semi | Tok::RBrace | Tok::Eof | Tok::If => Ok(terms),
             Tok::Eq => {
