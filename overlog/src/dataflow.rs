@@ -19,6 +19,7 @@ mod tables;
 pub(crate) mod tick;
 pub mod trace;
 
+use crate::diag::plural;
 use crate::engine::graph::{self, Recorder};
 use crate::engine::spine::Tick;
 use crate::engine::statistics::OperatorStatistics;
@@ -181,11 +182,7 @@ impl<'scope> Builder<'_, 'scope> {
         else {
             return;
         };
-        let name = format!(
-            "{} on {}",
-            graph::counted(region.rule_count(), "rule"),
-            region.name
-        );
+        let name = format!("{} on {}", plural(region.rule_count(), "rule"), region.name);
         let mut operator = OperatorBuilder::new(name, self.scope);
         let mut inputs = InputPorts::new(&mut operator, std::mem::take(streams));
         let mut outbox = self.outbox(&mut operator, &region.successors);

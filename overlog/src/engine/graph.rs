@@ -1,5 +1,6 @@
 //! The operators and channels of dataflows, as timely logs them while they are built.
 
+use crate::diag::plural;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -60,12 +61,12 @@ impl Graph {
             let operators = dataflow.operator_count();
             total += operators;
             let (kind, name) = (dataflow.kind, printable(&dataflow.name));
-            lines.push(format!("{kind} {name}: {}", counted(operators, "operator")));
+            lines.push(format!("{kind} {name}: {}", plural(operators, "operator")));
             dataflow.write_text(&dataflow.operators, &mut lines);
             lines.push(String::new());
         }
-        let dataflows = counted(self.dataflows.len(), "dataflow");
-        lines.push(format!("{dataflows}, {}", counted(total, "operator")));
+        let dataflows = plural(self.dataflows.len(), "dataflow");
+        lines.push(format!("{dataflows}, {}", plural(total, "operator")));
         lines.join("\n")
     }
 
@@ -140,10 +141,6 @@ fn write_cluster(
         }
     }
     lines.push(format!("{indent}}}"));
-}
-
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn dotted(address: &[usize]) -> String {
