@@ -797,3 +797,12 @@ impl Engine {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_rules_compare_the_digests_that_they_receive() {
+        let constant = format!("const EVERY = {};", super::DIGEST_SLOTS);
+        assert!(crate::rules::text().contains(&constant));
+    }
+}
