@@ -1,11 +1,13 @@
 //! The engine loop: runs the rules on queued input, logs their changes and applies committed slots.
 
+mod batching;
 mod feed;
 mod observed;
 mod pacing;
 mod truncation;
 mod vitals;
 
+use self::batching::Batching;
 use self::pacing::Pacing;
 use super::checkpointer::Checkpointer;
 use super::conn::Item;
@@ -153,6 +155,7 @@ pub struct Engine {
     /// When the last slot or block report was applied, on the monotonic clock.
     changed_ns: i64,
     pacing: Pacing,
+    batching: Batching,
     vitals: vitals::Vitals,
     /// The last run left out incremental reports, if there were any.
     are_reports_paused: bool,
@@ -221,6 +224,7 @@ impl Engine {
             applied,
             changed_ns: mono_ns,
             pacing: Pacing::default(),
+            batching: Batching::default(),
             are_reports_paused: false,
             is_compacting: false,
             is_backfilling: false,
@@ -291,7 +295,9 @@ impl Engine {
             }
             self.held = false;
             self.take_queued();
+            let started_ns = self.io.mono_ns();
             self.cycle().await?;
+            self.batching.note_work(started_ns, self.io.mono_ns());
             if let Some(fault) = self.fault.take() {
                 return Err(fault);
             }

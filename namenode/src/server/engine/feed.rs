@@ -27,10 +27,6 @@ const MAX_RUN_BYTES: usize = 384 << 10;
 /// Minimum number of waiting read requests and other events that a run takes.
 const MIN_READS: usize = 16;
 
-/// The same for commands. A slot costs the NameNodes as much as about 15 commands in it. With 64 in flight, a minimum
-/// of 64 is slower on one NameNode, because the client and the engine no longer overlap.
-const MIN_COMMANDS: usize = 48;
-
 impl Engine {
     /// Collects due timers, Paxos messages and one run's share of the backlog.
     pub(super) fn gather(&mut self) -> Feed {
@@ -79,7 +75,7 @@ impl Engine {
                 break;
             };
             let others = feed.inputs.len() - before - feed.commands.len();
-            let enough = feed.awaited >= share.max(MIN_COMMANDS)
+            let enough = feed.awaited >= share.max(self.batching.min_commands())
                 || feed.commands.len() >= MAX_COMMANDS
                 || others >= share.clamp(MIN_READS, MAX_READS)
                 || feed.bytes >= MAX_RUN_BYTES
