@@ -9,6 +9,7 @@
 //! | `BOOMFS_BENCH_NAMENODES` | NameNodes per cluster (default 1) |
 //! | `BOOMFS_BENCH_ROUNDS` | Rounds (default 3); the median is reported |
 //! | `BOOMFS_BENCH_BASELINE` | Another `boomfs` binary to measure as well |
+//! | `BOOMFS_BENCH_RTT_MS` | A round trip between hosts, for NameNodes in processes of their own; requires root |
 //! | `BOOMFS_BENCH_READS` | `lease` or `confirm`, for NameNodes in processes of their own |
 //!
 //! A single NameNode runs in this process, without TLS, unless there is a baseline. Its CPU time then includes the load
@@ -23,6 +24,7 @@ use boomfs_benches::load::Load;
 use boomfs_benches::measure::{cpu_time, machine, resident};
 use boomfs_benches::settings;
 use boomfs_drill::cluster::{Cluster, Plan};
+use boomfs_drill::hosts::Links;
 use boomfs_io::Io;
 use boomfs_namenode::{BootstrapSettings, Config, Server};
 use report::{Report, Turn};
@@ -169,13 +171,20 @@ async fn start_here(directory: &Path) -> Result<Running> {
 }
 
 fn start_processes(directory: &Path, binary: PathBuf, namenodes: usize) -> Result<Running> {
+    let links = match std::env::var_os("BOOMFS_BENCH_RTT_MS") {
+        Some(_) => Some(Links {
+            round_trip: Duration::from_millis(settings::count("BOOMFS_BENCH_RTT_MS", 0)? as u64),
+            ..Links::default()
+        }),
+        None => None,
+    };
     let plan = Plan {
         binary,
         folder: directory.to_owned(),
         config: directory.join("config"),
         namenodes,
         datanodes: 0,
-        namespaces: false,
+        namespaces: links.is_some(),
         disks: None,
         reads: match std::env::var("BOOMFS_BENCH_READS").as_deref() {
             Ok("lease") | Err(_) => "lease",
@@ -183,7 +192,9 @@ fn start_processes(directory: &Path, binary: PathBuf, namenodes: usize) -> Resul
             Ok(other) => bail!("BOOMFS_BENCH_READS must be lease or confirm, not {other}"),
         },
     };
-    Ok(Running::Processes(Box::new(Cluster::start(&plan)?)))
+    Ok(Running::Processes(Box::new(Cluster::start_with(
+        &plan, links,
+    )?)))
 }
 
 /// Starts a cluster of this build, and one for the baseline.
