@@ -9,11 +9,11 @@
 //! | `BOOMFS_BENCH_NAMENODES` | NameNodes per cluster (default 1) |
 //! | `BOOMFS_BENCH_ROUNDS` | Rounds (default 3); the median is reported |
 //! | `BOOMFS_BENCH_BASELINE` | Another `boomfs` binary to measure as well |
-//! | `BOOMFS_BENCH_RTT_MS` | A round trip between hosts, for NameNodes in processes of their own; requires root |
+//! | `BOOMFS_BENCH_RTT_MS` | Milliseconds added to a round trip between hosts; requires root |
 //! | `BOOMFS_BENCH_READS` | `lease` or `confirm`, for NameNodes in processes of their own |
 //!
-//! A single NameNode runs in this process, without TLS, unless there is a baseline. Its CPU time then includes the load
-//! generator's.
+//! A single NameNode runs in this process, without TLS, unless there is a baseline or a round trip. Its CPU time then
+//! includes the load generator's.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 mod report;
@@ -170,14 +170,17 @@ async fn start_here(directory: &Path) -> Result<Running> {
     Ok(Running::Here(server))
 }
 
+/// The testbed's links, if a round trip is set.
+fn links() -> Result<Option<Links>> {
+    let ms = settings::count("BOOMFS_BENCH_RTT_MS", 0)?;
+    Ok((ms > 0).then(|| Links {
+        round_trip: Duration::from_millis(ms as u64),
+        ..Links::default()
+    }))
+}
+
 fn start_processes(directory: &Path, binary: PathBuf, namenodes: usize) -> Result<Running> {
-    let links = match std::env::var_os("BOOMFS_BENCH_RTT_MS") {
-        Some(_) => Some(Links {
-            round_trip: Duration::from_millis(settings::count("BOOMFS_BENCH_RTT_MS", 0)? as u64),
-            ..Links::default()
-        }),
-        None => None,
-    };
+    let links = links()?;
     let plan = Plan {
         binary,
         folder: directory.to_owned(),
@@ -204,7 +207,7 @@ async fn start(directory: &Path, namenodes: usize) -> Result<Vec<(&'static str, 
         let place = directory.join(name);
         std::fs::create_dir(&place).map(|()| place)
     };
-    let running = match namenodes == 1 && baseline.is_none() {
+    let running = match namenodes == 1 && baseline.is_none() && links()?.is_none() {
         true => start_here(&place("boomfs")?).await?,
         false => start_processes(&place("boomfs")?, binary()?, namenodes)?,
     };
