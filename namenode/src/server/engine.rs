@@ -1,6 +1,8 @@
 //! The engine loop: runs the rules on queued input, logs their changes and applies committed slots.
 
+mod apply;
 mod batching;
+mod dispatch;
 mod feed;
 mod observed;
 mod pacing;
@@ -10,26 +12,20 @@ mod vitals;
 use self::batching::Batching;
 use self::pacing::Pacing;
 use super::checkpointer::Checkpointer;
-use super::conn::Item;
-use super::context::{Context, Role, now};
+use super::context::{Context, now};
 use super::error::ServerError;
-use super::node::{Rules, key_of};
-use super::outbox::Outgoing;
+use super::node::Rules;
 use super::query::Queries;
 use super::queue::{Backlog, Payload, Queued};
-use super::replay::digest_change;
 use super::transfer::TransferError;
-use crate::codec::{ConnId, errno, input};
+use crate::codec::{ConnId, input};
 use crate::metrics::Metrics;
-use crate::mutant::{Mutant, is_active};
 use crate::store::Store;
-use crate::store::record::Change;
 use boomfs_io::{Io, watch};
-use boomfs_wire::{Blob, FromNameNode};
-use overlog::api::{Output, RunError};
-use overlog::ir::{Program, RelId, RelKind, TableClass};
+use overlog::api::Output;
+use overlog::ir::RelId;
 use overlog::{Row, Value};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -61,18 +57,6 @@ pub(crate) enum Stop {
     /// At once, as after a crash.
     Abort,
 }
-
-/// Maximum slots applied before new input is processed.
-const MAX_FOLLOW_UPS: usize = 16;
-
-/// How long a follower that is voting may put off applying a slot.
-const APPLY_DELAY_NS: i64 = 20_000_000;
-
-/// How long the engine may apply slots before the connections get a turn.
-const TURN_NS: u64 = 250_000;
-
-/// `EVERY` in `rules/paxos/divergence.olg`. The digest of another slot would only wake rules that discard it.
-const DIGEST_SLOTS: u64 = 16;
 
 /// How long the loop sleeps at most.
 const IDLE: Duration = Duration::from_secs(1);
@@ -420,247 +404,6 @@ impl Engine {
         is_pending
     }
 
-    /// A follower that has just voted leaves the processor to the next round, and applies several slots in a row later.
-    /// Any run that logs nothing ends the delay, so a new leader does not wait for it.
-    fn defer_decisions(&mut self, has_voted: bool) {
-        let defers = has_voted
-            && !self.decisions.is_empty()
-            && matches!(self.context.role.get(), Role::Follows(Some(_)));
-        let until_ns =
-            || (self.deferred_until_ns).unwrap_or(now(&self.io).mono_ns + APPLY_DELAY_NS);
-        self.deferred_until_ns = defers.then(until_ns);
-    }
-
-    /// Applies committed slots, unless they are deferred. The connections last had a turn at `turn_ns`.
-    async fn apply_decisions(&mut self, mut turn_ns: u64) {
-        let is_due = |until_ns: &mut i64| {
-            *until_ns <= now(&self.io).mono_ns || self.decisions.len() >= MAX_FOLLOW_UPS
-        };
-        self.deferred_until_ns.take_if(is_due);
-        if self.deferred_until_ns.is_some() {
-            return;
-        }
-        for _ in 0..MAX_FOLLOW_UPS {
-            let Some(row) = self.decisions.pop_front() else {
-                break;
-            };
-            if self.io.mono_ns().saturating_sub(turn_ns) >= TURN_NS {
-                tokio::task::yield_now().await;
-                turn_ns = self.io.mono_ns();
-            }
-            self.apply(row);
-        }
-    }
-
-    fn send(&self, conn: ConnId, message: FromNameNode) {
-        let mail = Outgoing::one(conn, Item::message(message));
-        self.context.outbox.deliver(mail);
-    }
-
-    fn feed_one(&mut self, rel: RelId, row: Row) {
-        self.run_feed(Feed {
-            inputs: vec![(rel, row)],
-            ..Feed::default()
-        });
-    }
-
-    /// Runs the rules and dispatches their output. If the run fails, bisects the input to isolate the offending event.
-    fn run_feed(&mut self, mut feed: Feed) {
-        // Every attempt gets all conditions. They have no effect without their command, which must not run without them.
-        let expected = std::mem::take(&mut feed.expected);
-        let time = now(&self.io);
-        let started = self.io.mono_ns();
-        let mut left = vec![feed];
-        while let Some(Feed {
-            mut inputs,
-            commands,
-            reads,
-            ..
-        }) = left.pop()
-        {
-            let copy = inputs.clone();
-            inputs.extend(expected.iter().cloned());
-            match self.rules.run(inputs, time) {
-                Ok(output) => self.dispatch(output),
-                Err(e) => {
-                    Metrics::add(&self.metrics.runs_dropped, 1);
-                    if copy.len() <= 1 {
-                        tracing::error!("cannot process the event {copy:?}: {e}");
-                        self.fail(&commands, &reads, &e);
-                    } else {
-                        left.extend(self.halves(copy, &commands, &reads));
-                    }
-                }
-            }
-        }
-        let spent = self.io.mono_ns().saturating_sub(started);
-        Metrics::add(&self.metrics.run_ns, spent);
-    }
-
-    /// Splits a feed in half. `commands` and `reads` are in the order of their rows.
-    fn halves(
-        &self,
-        inputs: Vec<(RelId, Row)>,
-        commands: &[(ConnId, u64)],
-        reads: &[(ConnId, i64)],
-    ) -> [Feed; 2] {
-        let middle = inputs.len() / 2;
-        let events = self.rules.inputs;
-        let mut halves = [Feed::default(), Feed::default()];
-        let (mut commands, mut reads) = (commands.iter(), reads.iter());
-        let [first, second] = &mut halves;
-        for (i, (rel, row)) in inputs.into_iter().enumerate() {
-            let half = if i < middle {
-                &mut *first
-            } else {
-                &mut *second
-            };
-            if rel == events.request {
-                half.commands.extend(commands.next());
-            } else if rel == events.ask {
-                half.reads.extend(reads.next());
-            }
-            half.inputs.push((rel, row));
-        }
-        halves.reverse();
-        halves
-    }
-
-    fn fail(&self, commands: &[(ConnId, u64)], reads: &[(ConnId, i64)], e: &RunError) {
-        let failure = || {
-            errno::failure(
-                errno::EIO,
-                format!("the NameNode cannot process this request: {e}"),
-            )
-        };
-        for (conn, seq) in commands {
-            self.send(
-                *conn,
-                FromNameNode::Answered {
-                    seq: *seq,
-                    result: Err(failure()),
-                },
-            );
-        }
-        for (conn, req) in reads {
-            let req = req.cast_unsigned();
-            self.send(
-                *conn,
-                FromNameNode::ReadAnswered {
-                    req,
-                    result: Err(failure()),
-                },
-            );
-        }
-    }
-
-    /// Logs a run's changes, handles its observed events and sends its messages.
-    fn dispatch(&mut self, output: Output) {
-        match self.rules.levels.observe(&output.observed) {
-            Ok(None) => {}
-            Ok(Some(level)) => {
-                tracing::info!("rule level {level} is active");
-                self.context.level.store(level, Ordering::Relaxed);
-            }
-            Err(fault) => {
-                self.fault = Some(fault);
-                return self.decisions.clear();
-            }
-        }
-        let program = self.rules.program.clone();
-        let before = self.store.log.appended();
-        let entry = self.changes(&program, &output).unwrap_or(before);
-        for (rel, row) in output.observed {
-            if let Some(observation) = self.rules.observed.get(rel) {
-                self.handle_observed(observation, row);
-            } else if self.context.uplink.observed() == Some(rel) {
-                self.context.uplink.ask(&row);
-            } else {
-                self.queries.observe(rel, &row, &self.context.outbox);
-            }
-        }
-        let (mut eager, mut held) = (Outgoing::default(), Outgoing::default());
-        for message in output.messages {
-            let mail = match program.relation(message.rel).eager {
-                true => &mut eager,
-                false => &mut held,
-            };
-            self.address(message, mail);
-        }
-        // A vote for a slot that is also proposed to others cannot complete a majority before one of them replies.
-        held.own.awaits_reply = (!eager.peers.is_empty()).then(|| self.context.inbox.arrivals());
-        self.context.outbox.deliver(eager);
-        self.context.outbox.push(entry, held);
-        // Last, because the writer often takes this thread's processor, and the followers need longer than it does.
-        if entry > before {
-            self.store.log.wake_writer();
-        }
-    }
-
-    /// Logs a run's changes to local tables. Returns their entry, if there are any.
-    fn changes(&mut self, program: &Program, output: &Output) -> Option<u64> {
-        let local = |rel: RelId| {
-            matches!(
-                program.relation(rel).kind,
-                RelKind::Table(TableClass::Local)
-            )
-        };
-        let mut entry: Vec<Change> = Vec::new();
-        let (gone, came): (Vec<_>, Vec<_>) = output
-            .changes
-            .iter()
-            .filter(|c| local(c.rel))
-            .partition(|c| !c.insert);
-        let key = |c: &overlog::api::Change| (c.rel, key_of(program.relation(c.rel), &c.row));
-        let replacements = came.iter().take_while(|_| !gone.is_empty());
-        let replaced: BTreeSet<(RelId, Vec<u8>)> = replacements.map(|c| key(c)).collect();
-        for change in gone {
-            let (rel, key) = key(change);
-            if !replaced.contains(&(rel, key.clone())) {
-                entry.push(Change {
-                    table: program.stored_name(rel).to_owned(),
-                    insert: false,
-                    row: Blob(key),
-                });
-            }
-        }
-        entry.extend(came.into_iter().map(|c| Change {
-            table: program.stored_name(c.rel).to_owned(),
-            insert: true,
-            row: Blob(c.row.as_bytes().to_vec()),
-        }));
-        if entry.is_empty() {
-            return None;
-        }
-        // The digest accompanies an entry that is written anyway, so it costs no sync.
-        if self.digest_logged < self.applied {
-            self.digest_logged = self.applied;
-            let (digest, rules) = (self.rules.node.digest(), self.context.peers.me().rules);
-            entry.push(digest_change(self.applied, digest.sum, rules));
-        }
-        Some(self.store.log.enqueue(entry))
-    }
-
-    fn address(&self, message: overlog::api::Message, mail: &mut Outgoing) {
-        let Value::Addr(to) = &message.to else {
-            Metrics::add(&self.metrics.messages_dropped, 1);
-            return;
-        };
-        if to.as_ref() == b"disk" {
-            mail.own.rows.push((message.rel, message.row));
-        } else if let Some(nonce) = input::peer_nonce(to) {
-            let rows = mail.peers.entry(nonce).or_default();
-            rows.push((message.rel, message.row));
-        } else if let Some(sent) = self.rules.outputs.get(message.rel) {
-            match ConnId::parse(to) {
-                Some(conn) => mail.conns.push((conn, Item::Rule(sent, message.row))),
-                None => Metrics::add(&self.metrics.messages_dropped, 1),
-            }
-        } else {
-            Metrics::add(&self.metrics.bad_payloads, 1);
-        }
-    }
-
     /// A run before the loop starts.
     pub fn first(&mut self, inputs: Vec<(RelId, Row)>) {
         for (rel, row) in inputs {
@@ -678,90 +421,6 @@ impl Engine {
         self.checkpointer.note_replayed(replayed_bytes);
         self.dispatch(output);
         self.backfill();
-    }
-
-    /// Applies a slot in a run of its own.
-    fn apply(&mut self, row: Row) {
-        let slot = input::slot_of(&row);
-        if slot != self.applied + 1 {
-            tracing::error!(
-                "ignoring out-of-order log slot {slot}; the last applied slot is {}",
-                self.applied
-            );
-            return;
-        }
-        let started = self.io.mono_ns();
-        let leaves_out = Mutant::LeavesOutSlots(self.context.peers.me().nonce);
-        let decided = match slot.is_multiple_of(40) && is_active(leaves_out) {
-            true => input::nothing(slot),
-            false => row.clone(),
-        };
-        let inputs = vec![(self.rules.inputs.decided, decided)];
-        // The slot counts as applied even if the run fails: from rule level 3 on, that depends only on the log.
-        self.applied = slot;
-        self.changed_ns = started.cast_signed();
-        let early = u64::from(is_active(Mutant::NotesAppliedTooSoon));
-        self.store.log.set_applied(slot + early);
-        self.metrics.applied_slot.store(slot, Ordering::Relaxed);
-        match self.rules.run(inputs, now(&self.io)) {
-            Ok(output) => {
-                if !output.messages.is_empty() {
-                    self.pacing.note_commit(now(&self.io).mono_ns);
-                }
-                self.dispatch(output);
-            }
-            Err(e) => {
-                Metrics::add(&self.metrics.runs_dropped, 1);
-                tracing::error!("slot {slot} has no effect: {e}");
-                self.fail_slot(&row, &e);
-                // A later release may plan differently and stay within the limit, so it must not replay this slot.
-                self.checkpointer.request();
-                self.feed_one(self.rules.inputs.decided, input::nothing(slot));
-            }
-        }
-        if slot.is_multiple_of(DIGEST_SLOTS) {
-            let state = input::state(slot, self.rules.node.digest().sum);
-            self.unhurried.push((self.rules.inputs.state, state));
-        }
-        if self.leadership.ballot.is_some() && self.context.role.get() != Role::Leads {
-            self.look_up_defaults();
-        }
-        let spent = self.io.mono_ns().saturating_sub(started);
-        Metrics::add(&self.metrics.run_ns, spent);
-    }
-
-    /// Reports failure for the commands of a rolled-back slot to the clients connected here.
-    fn fail_slot(&mut self, row: &Row, e: &RunError) {
-        let Some(conn) = self.rules.program.find("conn") else {
-            return;
-        };
-        // A table is always known.
-        let rows = self.rules.node.rows(conn).unwrap_or_default();
-        let conns: Vec<(i64, ConnId)> = rows
-            .iter()
-            .filter_map(|row| match row.values().as_slice() {
-                [Value::Int(session), Value::Addr(addr)] => Some((*session, ConnId::parse(addr)?)),
-                _ => None,
-            })
-            .collect();
-        let values = row.values();
-        let commands = values.get(1).and_then(Value::as_list);
-        let commands = commands.and_then(|batch| batch.get(1)?.as_list());
-        let failed: Vec<(ConnId, u64)> = commands
-            .unwrap_or_default()
-            .iter()
-            .filter_map(|command| match command.as_list()? {
-                [_, Value::Int(session), Value::Int(seq), ..] => {
-                    Some((*session, u64::try_from(*seq).ok()?))
-                }
-                _ => None,
-            })
-            .flat_map(|(session, seq)| {
-                let of_session = conns.iter().filter(move |(of, _)| *of == session);
-                of_session.map(move |(_, conn)| (*conn, seq))
-            })
-            .collect();
-        self.fail(&failed, &[], e);
     }
 
     /// Shuts down cleanly: transfers leadership, applies committed slots and writes a checkpoint.
@@ -801,14 +460,5 @@ impl Engine {
         log.wait_durable(log.appended()).await?;
         self.context.outbox.close_all();
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_rules_compare_the_digests_that_they_receive() {
-        let constant = format!("const EVERY = {};", super::DIGEST_SLOTS);
-        assert!(crate::rules::text().contains(&constant));
     }
 }
