@@ -28,6 +28,7 @@ use boomfs_drill::hosts::Links;
 use boomfs_io::Io;
 use boomfs_namenode::{BootstrapSettings, Config, Server};
 use report::{Report, Turn};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -109,10 +110,12 @@ async fn round(
         *tree = Some(Tree::create(load, in_flight, number).await?);
     }
     for step in Step::ALL {
-        for _ in 0..candidates.len() {
-            let (name, turn) = take_turn(candidates, step).await?;
-            report.add(name, step, in_flight, turn);
-            candidates.rotate_left(1);
+        for operations in step.turns(in_flight) {
+            for _ in 0..candidates.len() {
+                let (name, turn) = take_turn(candidates, step, operations.clone()).await?;
+                report.add(name, step, in_flight, turn);
+                candidates.rotate_left(1);
+            }
         }
         if step == last {
             break;
@@ -122,12 +125,16 @@ async fn round(
 }
 
 /// Runs an operation on the first cluster, and keeps the sessions of the others alive meanwhile.
-async fn take_turn(candidates: &mut [Candidate], step: Step) -> Result<(&'static str, Turn)> {
+async fn take_turn(
+    candidates: &mut [Candidate],
+    step: Step,
+    operations: Range<usize>,
+) -> Result<(&'static str, Turn)> {
     let before = wait_until_idle(candidates).await?;
     let (active, others) = candidates.split_first_mut().context("nothing to measure")?;
     let (name, tree) = (active.name, active.tree.as_mut().context("no round")?);
-    let (operations, time) = {
-        let mut running = pin!(tree.run(&mut active.load, step));
+    let time = {
+        let mut running = pin!(tree.run(&mut active.load, step, operations.clone()));
         loop {
             match tokio::time::timeout(Duration::from_secs(1), &mut running).await {
                 Ok(done) => break done.context(name)?,
@@ -136,7 +143,7 @@ async fn take_turn(candidates: &mut [Candidate], step: Step) -> Result<(&'static
         }
     };
     let turn = Turn {
-        operations,
+        operations: operations.len(),
         time,
         cpu: wait_until_idle(candidates).await?.saturating_sub(before),
     };

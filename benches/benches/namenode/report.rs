@@ -84,7 +84,7 @@ impl Report {
             if let [one, other] = clusters
                 && let Some((above, below)) = of(one).zip(of(other))
             {
-                // Comparing within each round cancels drift in the machine's speed.
+                // Comparing adjacent turns cancels drift in the machine's speed.
                 let pairs = above.iter().map(figures).zip(below.iter().map(figures));
                 let ratios = pairs.map(|(a, b)| (a.0 / b.0, a.1 / b.1));
                 line(&format!("{one} / {other}"), ratios.unzip(), 2);

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
 use boomfs_wire::{Ino, Op, ReadOp};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,6 +39,24 @@ impl Step {
             Step::CreateInOneDirectory => "creates in one directory",
         }
     }
+
+    /// The number of operations in a round.
+    fn operations(self, in_flight: usize) -> usize {
+        match (in_flight, self) {
+            (1, Step::List) => 100,
+            (1, _) | (_, Step::List) => 1_000,
+            _ => 10_000,
+        }
+    }
+
+    /// Divides the operations of a round. A single request's latency depends on where the kernel has placed the
+    /// threads, which changes between turns. Throughput needs one long turn, which includes merges and checkpoints.
+    pub(crate) fn turns(self, in_flight: usize) -> impl Iterator<Item = Range<usize>> {
+        let is_split = in_flight == 1 && self != Step::CreateInOneDirectory;
+        let turns = if is_split { 5 } else { 1 };
+        let size = self.operations(in_flight) / turns;
+        (0..turns).map(move |turn| turn * size..(turn + 1) * size)
+    }
 }
 
 /// The directories of one round on one cluster.
@@ -60,23 +79,27 @@ impl Tree {
         })
     }
 
-    /// Returns the number of operations and their time.
-    pub(crate) async fn run(&mut self, load: &mut Load, step: Step) -> Result<(usize, Duration)> {
-        let count = match (self.in_flight, step) {
-            (1, Step::List) => 100,
-            (1, _) | (_, Step::List) => 1_000,
-            _ => 10_000,
-        };
+    /// Runs one of [`Step::turns`], and returns its time.
+    pub(crate) async fn run(
+        &mut self,
+        load: &mut Load,
+        step: Step,
+        turn: Range<usize>,
+    ) -> Result<Duration> {
         let parent = match step {
             Step::CreateInOneDirectory => make_directory(load, self.top, "one".into()).await?,
             _ => self.top,
         };
-        let requests = (0..count).map(|i| self.request(step, parent, i)).collect();
+        let requests = turn.map(|i| self.request(step, parent, i)).collect();
         let start = Instant::now();
         let (answers, _) = load.run(requests, self.in_flight).await?;
         let inodes = answers.iter().map(ino);
         match step {
-            Step::Mkdir => self.dirs = inodes.take(count / 10).collect::<Result<_>>()?,
+            Step::Mkdir => {
+                for ino in inodes.take(step.operations(self.in_flight) / 10 - self.dirs.len()) {
+                    self.dirs.push(ino?);
+                }
+            }
             // Create takes the write lease; close commits the length and gives it back.
             Step::Create => {
                 self.open = inodes.collect::<Result<_>>()?;
@@ -85,7 +108,7 @@ impl Tree {
             Step::CreateInOneDirectory => self.open = inodes.collect::<Result<_>>()?,
             _ => {}
         }
-        Ok((count, start.elapsed()))
+        Ok(start.elapsed())
     }
 
     pub(crate) async fn close_files(&mut self, load: &mut Load) -> Result<()> {
