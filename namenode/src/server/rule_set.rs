@@ -2,6 +2,7 @@
 
 use super::config::QueryOptions;
 use super::error::ServerError;
+use crate::codec::operations::Operations;
 use crate::rules;
 use overlog::ir::Program;
 use overlog::node::Planned;
@@ -34,6 +35,8 @@ impl RuleSet {
     /// The built-in rules, planned once per process.
     pub(super) fn own() -> Result<RuleSet, ServerError> {
         static CACHED: Mutex<Option<RuleSet>> = Mutex::new(None);
+        // First, so that the program reuses the memory that this compilation frees.
+        Operations::get()?;
         let read = || {
             let program = rules::program().map_err(|e| ServerError::Rules(e.render()))?;
             RuleSet::new(program, &rules::text())

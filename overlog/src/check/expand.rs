@@ -58,8 +58,22 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
         }
     }
 
-    /// Expands all statements and removes the definitions.
-    pub(super) fn program(&mut self, items: &'i [Item]) -> Vec<Item> {
+    /// Expands all statements and removes the definitions. Each statement is freed as soon as it is expanded.
+    pub(super) fn program(c: &mut Checker<'a>, mut items: Vec<Item>) -> Vec<Item> {
+        let is_definition = |item: &mut Item| {
+            matches!(
+                item,
+                Item::Const { .. } | Item::Function(_) | Item::Words { .. } | Item::Record { .. }
+            )
+        };
+        let definitions = Vec::from_iter(items.extract_if(.., is_definition));
+        let mut expander = Expander::new(c);
+        expander.define_all(&definitions);
+        items.iter_mut().for_each(|item| expander.item(item));
+        items
+    }
+
+    fn define_all(&mut self, items: &'i [Item]) {
         self.c.define_types(items);
         for item in items {
             let (Item::Const { name, .. } | Item::Function(ast::Function { name, .. })) = item
@@ -78,33 +92,21 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
                 self.define(&name.text);
             }
         }
-        items.iter().filter_map(|item| self.item(item)).collect()
     }
 
-    fn item(&mut self, item: &Item) -> Option<Item> {
+    fn item(&mut self, item: &mut Item) {
         // The helpers of a query share one limit.
         if !self.c.query {
             (self.size, self.stopped) = (0, false);
         }
-        Some(match item {
-            Item::Const { .. } | Item::Function(_) | Item::Words { .. } | Item::Record { .. } => {
-                return None;
+        match item {
+            Item::Rule(rule) => *rule = self.rule(rule),
+            Item::Fact(atom) => *atom = self.atom(atom),
+            Item::Invariant { args, body, .. } => {
+                (*args, *body) = (self.args(args), self.terms(body))
             }
-            Item::Rule(rule) => Item::Rule(self.rule(rule)),
-            Item::Fact(atom) => Item::Fact(self.atom(atom)),
-            Item::Invariant {
-                name,
-                args,
-                body,
-                span,
-            } => Item::Invariant {
-                name: name.clone(),
-                args: self.args(args),
-                body: self.terms(body),
-                span: span.clone(),
-            },
-            other => other.clone(),
-        })
+            _ => {}
+        }
     }
 
     pub(super) fn rule(&mut self, rule: &ast::Rule) -> ast::Rule {
@@ -411,10 +413,11 @@ impl<'c, 'a, 'i> Expander<'c, 'a, 'i> {
     }
 
     pub(super) fn terms(&mut self, terms: &[Term]) -> Vec<Term> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(terms.len());
         for term in terms {
             self.term(term, &mut out);
         }
+        out.shrink_to_fit();
         out
     }
 

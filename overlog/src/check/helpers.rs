@@ -29,7 +29,7 @@ impl Checker<'_> {
         if self.failed() {
             return;
         }
-        let mut items = Expander::new(self).program(items);
+        let mut items = Expander::program(self, items.to_vec());
         self.declare_all(&items);
         // A query may reuse the name of one of the host's rules.
         self.rule_names.clear();

@@ -34,8 +34,7 @@ impl<'a> Checker<'a> {
     /// returns a peak to the system.
     fn items(&mut self, parsed: Vec<Item>) {
         self.declare_system();
-        let items = expand::Expander::new(self).program(&parsed);
-        drop(parsed);
+        let items = expand::Expander::program(self, parsed);
         self.declare_all(&items);
         self.declare_aliases(&items);
         self.check_functions();
