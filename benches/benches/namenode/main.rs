@@ -53,14 +53,16 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn cpu_time(&self) -> Duration {
+    /// The NameNodes' directories in `/proc`.
+    fn processes(&self) -> Vec<String> {
         match &self.running {
-            Running::Here(_) => cpu_time("self"),
-            Running::Processes(cluster) => {
-                let pids = cluster.pids().into_iter();
-                pids.map(|pid| cpu_time(&pid.to_string())).sum()
-            }
+            Running::Here(_) => vec!["self".to_owned()],
+            Running::Processes(cluster) => cluster.pids().iter().map(ToString::to_string).collect(),
         }
+    }
+
+    fn cpu_time(&self) -> Duration {
+        self.processes().iter().map(|pid| cpu_time(pid)).sum()
     }
 }
 
@@ -145,6 +147,12 @@ async fn take_turn(
     let turn = Turn {
         operations: operations.len(),
         time,
+        resident_bytes: active
+            .processes()
+            .iter()
+            .map(|pid| resident(pid))
+            .max()
+            .unwrap_or(0),
         cpu: wait_until_idle(candidates).await?.saturating_sub(before),
     };
     Ok((name, turn))
@@ -268,25 +276,10 @@ async fn run(directory: &Path, namenodes: usize) -> Result<()> {
         report.print(&names, in_flight);
         report.print_table(&names, in_flight);
     }
-    if candidates
-        .iter()
-        .any(|candidate| matches!(candidate.running, Running::Here(_)))
-    {
-        println!("resident: {} MiB", resident("self") >> 20);
-    }
-    for Candidate { name, running, .. } in candidates {
-        match running {
-            Running::Here(server) => server.shutdown().await?,
-            Running::Processes(cluster) => {
-                let sizes = cluster
-                    .pids()
-                    .into_iter()
-                    .map(|pid| resident(&pid.to_string()));
-                println!(
-                    "resident, {name}: {} MiB in the largest NameNode",
-                    sizes.max().unwrap_or(0) >> 20
-                );
-            }
+    report.print_memory(&names);
+    for candidate in candidates {
+        if let Running::Here(server) = candidate.running {
+            server.shutdown().await?;
         }
     }
     Ok(())

@@ -11,6 +11,8 @@ pub(crate) struct Turn {
     pub(crate) time: Duration,
     /// Of all NameNodes, until they were idle again.
     pub(crate) cpu: Duration,
+    /// Of the largest NameNode, at the end.
+    pub(crate) resident_bytes: u64,
 }
 
 impl Turn {
@@ -60,6 +62,23 @@ impl Report {
             if let Some(cells) = cells.collect::<Option<Vec<_>>>() {
                 println!("| {:24} | {} |", step.name(), cells.join(" | "));
             }
+        }
+    }
+
+    /// Checkpoints and merges move a NameNode's size by a quarter, so one sample cannot compare two clusters.
+    pub(crate) fn print_memory(&self, clusters: &[&'static str]) {
+        for cluster in clusters {
+            let turns = self
+                .0
+                .iter()
+                .filter(|((of, ..), _)| of == cluster)
+                .flat_map(|(_, turns)| turns);
+            let sizes = Vec::from_iter(turns.map(|turn| turn.resident_bytes >> 20));
+            let mean = sizes.iter().sum::<u64>() / sizes.len().max(1) as u64;
+            let most = sizes.iter().max().unwrap_or(&0);
+            println!(
+                "resident MiB of the largest NameNode, {cluster}: mean {mean}, maximum {most}"
+            );
         }
     }
 
