@@ -84,8 +84,15 @@ impl Planned {
 
     /// Attaches compiled event rules. If their fingerprint does not match the program, the rules are interpreted.
     #[must_use]
-    pub fn compiled(self, rules: &'static dyn Rules) -> Planned {
+    pub fn compiled(mut self, rules: &'static dyn Rules) -> Planned {
         let same = rules.fingerprint() == fingerprint(&self.program);
+        // The interpreter's plans are a third of an empty node's memory, and generated code seldom needs one.
+        if same && let Some(schedule) = Arc::get_mut(&mut self.schedule) {
+            schedule
+                .plans
+                .iter_mut()
+                .for_each(|plan| plan.drivers = Vec::new());
+        }
         Planned {
             rules: same.then_some(rules),
             ..self

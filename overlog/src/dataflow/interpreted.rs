@@ -4,13 +4,15 @@ use super::tick::Plan;
 use crate::compiled::Effects;
 use crate::engine::changes::Set;
 use crate::engine::heads::{self, RuleOutput, in_order};
-use crate::engine::interpreter::{Machine, Stop};
+use crate::engine::interpreter::{Machine, Stop, World};
 use crate::engine::state::State;
 use crate::engine::tables::key_of;
 use crate::ir::{Action, Rule, RuleId};
 use crate::packed::Row;
 use crate::plan::stages::Stage;
-use crate::plan::{Driven, EventRule, Guard};
+use crate::plan::{Driven, EventRule, Guard, Planner};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// A rule that could not finish, and why.
 pub(super) type Stopped = (RuleId, Stop);
@@ -19,6 +21,7 @@ pub(super) type Stopped = (RuleId, Stop);
 pub(super) struct Interpreter {
     machine: Machine,
     found: RuleOutput,
+    restored: BTreeMap<RuleId, Rc<[Driven]>>,
     /// How many more rows it may derive.
     pub budget: u64,
     /// Rules and messages.
@@ -43,7 +46,9 @@ impl Interpreter {
                 .iter()
                 .filter_map(|at| plan.schedule.rule(&state.program, *at))
             {
-                let (drivers, mut is_recursive) = (rule.0.drivers.iter(), false);
+                let restored = self.restore_drivers(plan, rule)?;
+                let drivers = restored.as_deref().unwrap_or(&rule.0.drivers);
+                let (drivers, mut is_recursive) = (drivers.iter(), false);
                 let mut fire = |driven, rows| {
                     self.fire(state, rule, driven, rows, out)
                         .map_err(|stop| (rule.0.rule, stop))
@@ -74,6 +79,30 @@ impl Interpreter {
             }
             is_first = false;
         }
+    }
+
+    /// Plans a rule again if its drivers were dropped in favor of generated code.
+    fn restore_drivers(
+        &mut self,
+        Plan {
+            state, schedule, ..
+        }: &Plan,
+        (plan, rule): (&EventRule, &Rule),
+    ) -> Result<Option<Rc<[Driven]>>, Stopped> {
+        if plan.drivers.is_empty() && !self.restored.contains_key(&plan.rule) {
+            // The rule has been planned before, so it finds all its indexes.
+            let mut planner = Planner {
+                program: &state.program,
+                indexes: state.indexes(),
+                event_indexes: &mut schedule.event_indexes.clone(),
+                noted: &mut BTreeMap::new(),
+                late: &BTreeMap::new(),
+            };
+            let again = planner.event_rule(plan.rule, rule);
+            let again = again.map_err(|e| (plan.rule, Stop::View(e.to_string())))?;
+            self.restored.insert(plan.rule, again.drivers.into());
+        }
+        Ok(self.restored.get(&plan.rule).cloned())
     }
 
     /// Runs a rule for some rows of one of its events.

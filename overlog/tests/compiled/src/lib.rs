@@ -47,10 +47,9 @@ impl Setup for CompiledRules {
 
     fn apply(planned: Planned, _: &mut Options) -> Planned {
         let mut all = programs::PROGRAMS.iter();
-        all.find_map(|(_, rules)| {
-            Some(planned.clone().compiled(*rules)).filter(Planned::is_compiled)
-        })
-        .expect("a program that was compiled")
+        let found = all.find(|(_, rules)| planned.clone().compiled(*rules).is_compiled());
+        // A clone would keep the interpreter's plans.
+        planned.compiled(found.expect("a program that was compiled").1)
     }
 }
 
