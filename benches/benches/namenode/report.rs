@@ -66,6 +66,7 @@ impl Report {
     }
 
     /// Checkpoints and merges move a NameNode's size by a quarter, so one sample cannot compare two clusters.
+    /// The cluster that was started first tends to be about 12 MiB larger, whichever binary it runs.
     pub(crate) fn print_memory(&self, clusters: &[&'static str]) {
         for cluster in clusters {
             let turns = self
