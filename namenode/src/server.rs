@@ -62,7 +62,7 @@ use error::SHORTAGE_PAUSE;
 use rule_set::RuleSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, LocalOptions};
 use tokio::sync::oneshot;
 
 /// How long connections may take to read their last messages when the NameNode stops.
@@ -272,7 +272,9 @@ fn spawn_thread(
 ) -> Result<(), ServerError> {
     let thread = std::thread::Builder::new().name("namenode".to_owned());
     let body = move || {
-        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build_local(LocalOptions::default());
         let runtimes = runtime.and_then(|runtime| {
             let mut background = Builder::new_multi_thread();
             background.worker_threads(1).thread_name("background");
@@ -286,12 +288,12 @@ fn spawn_thread(
                 return;
             }
         };
-        let local = tokio::task::LocalSet::new();
         let handle = background.handle().clone();
         let serving = serve(io, config, rule_set, handle, stopped, ready, end);
-        local.block_on(&runtime, serving);
+        // Each wakeup of the future in `block_on` costs a call of `epoll_wait`, so the engine is a task instead.
+        // If it panics, the dropped channels report that.
+        let _ = runtime.block_on(runtime.spawn_local(serving));
         // Only orphaned connection tasks remain.
-        drop(local);
         runtime.shutdown_background();
         background.shutdown_background();
     };
