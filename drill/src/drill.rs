@@ -9,7 +9,8 @@ mod upgrade;
 pub use crate::scenario::{
     ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, UPGRADE,
 };
-pub use crate::{report::failovers, settings::Settings, workload::OPERATION_TIMEOUT as OPERATION};
+pub use crate::settings::{Options, Settings};
+pub use crate::{report::failovers, workload::OPERATION_TIMEOUT as OPERATION};
 pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
@@ -17,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::hosts::Links;
 use crate::mounted::Mount;
 use crate::preload::PreloadedFiles;
+use crate::random::Random;
 use crate::report::{Loss, Report};
 use crate::target::Target;
 use crate::work_dir::WorkDir;
@@ -132,10 +134,14 @@ pub fn run_with<'a>(
     progress: impl FnMut(&str) + 'a,
     stop: impl Future<Output = &'static str> + 'a,
 ) -> Boxed<'a, Result<Report>> {
-    run_script(
+    let options = Options {
+        testbed,
+        ..Options::default()
+    };
+    run_with_options(
         settings,
         script,
-        testbed,
+        options,
         Box::new(progress),
         Box::pin(stop),
     )
@@ -181,34 +187,40 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 type Progress<'a> = Box<dyn FnMut(&str) + 'a>;
 
-fn run_script<'a>(
+/// Like [`run_on`], with options.
+///
+/// # Errors
+/// As for [`run_on`].
+pub fn run_with_options<'a>(
     settings: &'a Settings,
     script: Script<'a>,
-    testbed: Option<Links>,
+    options: Options,
     progress: Progress<'a>,
     stop: Boxed<'a, &'static str>,
 ) -> Boxed<'a, Result<Report>> {
-    Box::pin(drive(settings, script, testbed, progress, stop))
+    Box::pin(drive(settings, script, options, progress, stop))
 }
 
 async fn drive(
     settings: &Settings,
     script: Script<'_>,
-    testbed: Option<Links>,
+    options: Options,
     mut progress: Progress<'_>,
     mut stop: Boxed<'_, &'static str>,
 ) -> Result<Report> {
     script.check(settings)?;
     // Not cancellable: that would leak a starting process.
-    let mut target = start(settings, testbed).await?;
+    let mut target = start(settings, options.testbed).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
     }
     let io = settings.plan.io()?;
     let addrs = target.addrs();
     let live = data_nodes(&io, &addrs, &target).await?;
+    // JSON readers that use floats would round a longer seed.
+    let seed = options.seed.unwrap_or_else(|| io.random_u64() >> 32);
     progress(&format!(
-        "{} NameNodes, {live} DataNodes, {} clients",
+        "{} NameNodes, {live} DataNodes, {} clients, seed {seed}",
         addrs.len(),
         settings.clients
     ));
@@ -251,6 +263,7 @@ async fn drive(
     let mut injector = FaultInjector {
         shared: shared.clone(),
         target,
+        random: Random::new(seed),
         faults: Vec::new(),
         done_ns: 0,
     };
@@ -327,6 +340,8 @@ async fn drive(
         losses,
         &shared,
     );
+    report.seed = Some(seed);
+    report.max_failover_ms = options.max_failover.map(|limit| limit.as_secs_f64() * 1e3);
     report.digests = compared;
     report.leaders = terms
         .await

@@ -31,6 +31,8 @@ pub mod history;
 #[doc(hidden)]
 pub mod hosts;
 mod identify;
+#[doc(hidden)]
+pub mod junit;
 mod leaders;
 #[doc(hidden)]
 pub mod linearizability;
@@ -43,6 +45,7 @@ pub mod network;
 mod port;
 mod preload;
 mod process;
+mod random;
 #[doc(hidden)]
 pub mod report;
 #[doc(hidden)]

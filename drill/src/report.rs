@@ -4,6 +4,7 @@ pub use Distribution as Spread;
 
 use crate::digests::Comparison;
 use crate::history::Operation;
+use crate::junit::{Check, Outcome, escape};
 use crate::model::{Answer, Op};
 use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
 use crate::settings::Settings;
@@ -126,6 +127,12 @@ pub struct Report {
     /// The final states of the NameNodes, for each partition in which they are equal. A difference is a loss.
     #[serde(default)]
     pub digests: Vec<Comparison>,
+    /// Repeats the sequence of faults.
+    #[serde(default)]
+    pub seed: Option<u64>,
+    /// The limit on the time of a failover.
+    #[serde(default)]
+    pub max_failover_ms: Option<f64>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
@@ -197,16 +204,60 @@ impl Report {
             faults,
             leaders: Vec::new(),
             digests: Vec::new(),
+            seed: None,
+            max_failover_ms: None,
             dots,
         }
     }
 
-    /// Whether the drill passed: no losses, no errors, and recovery from every fault.
+    /// Whether the drill passed.
     pub fn is_clean(&self) -> bool {
-        self.losses.is_empty()
-            && self.never_recovered == 0
-            && self.unanswered == 0
-            && self.errors == 0
+        !self.checks().iter().any(Check::has_failed)
+    }
+
+    /// All pass conditions.
+    pub fn checks(&self) -> Vec<Check> {
+        let Report {
+            errors,
+            unanswered,
+            never_recovered,
+            ..
+        } = *self;
+        let losses = self
+            .losses
+            .iter()
+            .map(|loss| format!("{}: {}\n", loss.what, loss.why));
+        let failed = format!("operations that failed: {errors}; that got no answer: {unanswered}");
+        let stuck = format!("leader faults that no acknowledged write followed: {never_recovered}");
+        let mut checks = vec![
+            Check::new(
+                "consistency",
+                (!self.losses.is_empty()).then(|| losses.collect()),
+            ),
+            Check::new(
+                "operations",
+                (errors > 0 || unanswered > 0).then_some(failed),
+            ),
+            Check::new("recovery", (never_recovered > 0).then_some(stuck)),
+        ];
+        checks.extend(self.optional_checks());
+        checks
+    }
+
+    /// The conditions that options have added.
+    fn optional_checks(&self) -> Vec<Check> {
+        let Distribution { count, most_ms, .. } = self.failover;
+        let failover = self.max_failover_ms.map(|limit_ms| Check {
+            name: "failover time",
+            outcome: match count {
+                0 => Outcome::Skipped("no failover was measured"),
+                _ if most_ms <= limit_ms => Outcome::Passed,
+                _ => Outcome::Failed(format!(
+                    "the longest took {most_ms:.1} ms; the limit is {limit_ms:.1} ms"
+                )),
+            },
+        });
+        Vec::from_iter(failover)
     }
 
     /// Renders a plain-text summary.
@@ -254,6 +305,17 @@ impl Report {
                     text += &format!("LOST: {}: {}\n", loss.what, loss.why);
                 }
             }
+        }
+        text.truncate(text.trim_end().len());
+        for Check { name, outcome } in self.optional_checks() {
+            text += &match outcome {
+                Outcome::Passed => format!("\n{name}: passed"),
+                Outcome::Skipped(why) => format!("\n{name}: not checked: {why}"),
+                Outcome::Failed(why) => format!("\nFAILED: {name}: {why}"),
+            };
+        }
+        if let Some(seed) = self.seed.filter(|_| !self.is_clean()) {
+            text += &format!("\nto repeat these faults, use --seed {seed}");
         }
         text
     }
@@ -409,12 +471,6 @@ fn put(page: &mut String, what: std::fmt::Arguments<'_>) {
     let _ = page.write_fmt(what);
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-}
-
 const HEAD: &str =
     "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>boomfs drill</title><style>
 body{font:15px/1.5 system-ui,sans-serif;margin:2em;max-width:80em}
@@ -464,6 +520,8 @@ mod tests {
         );
         let report = Report {
             digests: Default::default(),
+            seed: None,
+            max_failover_ms: None,
             scenario: Scenario::KillLeader.name().to_owned(),
             namenodes: 3,
             datanodes: 0,

@@ -2,6 +2,7 @@
 
 use crate::cluster::Plan;
 use crate::existing::ExistingCluster;
+use crate::hosts::Links;
 use crate::schedule::FaultPlan;
 use std::time::Duration;
 
@@ -22,4 +23,16 @@ pub struct Settings {
     pub mount: bool,
     /// The number of files to create before the first fault.
     pub files: u64,
+}
+
+/// The optional parts of a drill.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Gives a cluster that the drill starts a host for each node and for the mounts.
+    pub testbed: Option<Links>,
+    /// Determines the faults and the pauses between them. The default is random.
+    pub seed: Option<u64>,
+    /// The drill fails if a failover takes longer.
+    pub max_failover: Option<Duration>,
 }

@@ -14,11 +14,12 @@ use boomfs_drill::drill::{
 use boomfs_drill::everything::{self, Length};
 use boomfs_drill::existing::ExistingCluster;
 use boomfs_drill::hosts::Links;
+use boomfs_drill::junit::{self, Check};
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
 use boomfs_io::{Io, keyring};
 use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
@@ -102,6 +103,12 @@ pub struct Args {
     /// Maximum time between two faults
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = parse::seconds)]
     interval: Duration,
+    /// Repeat the sequence of faults of an earlier drill with the same options [default: random]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
+    /// Fail if a failover takes longer than this, such as 800ms
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    max_failover: Option<Duration>,
     /// Empty or new directory for the test cluster's data [default: a temporary directory, removed on success]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -111,6 +118,9 @@ pub struct Args {
     /// Write the report as JSON; `-` prints it instead of the text
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// Write the outcome as JUnit XML, also if the drill ends early
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
 }
 
 /// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, outages of a partition,
@@ -122,6 +132,19 @@ enum Choice {
     Upgrade,
     KillPartition,
     Everything,
+}
+
+impl Choice {
+    /// The name of the drill, whose fixed faults are `plan`.
+    fn name(self, plan: &FaultPlan) -> &'static str {
+        match self {
+            Choice::Fixed(_) => plan.name(),
+            Choice::Lineage => LINEAGE,
+            Choice::Upgrade => UPGRADE,
+            Choice::KillPartition => KILL_PARTITION,
+            Choice::Everything => everything::NAME,
+        }
+    }
 }
 
 fn scenario(name: &str) -> Result<Choice, String> {
@@ -173,6 +196,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             interval: args.interval,
         },
     };
+    check_max_failover(&args, &course)?;
     let (dir, temporary) = match &args.data {
         Some(dir) => (dir.clone(), false),
         None => {
@@ -197,7 +221,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         stopped.set(true);
         signal
     };
-    let outcome = drill(&args, dir.clone(), course, stop).await;
+    let outcome = drill_and_judge(&args, dir.clone(), course, stop).await;
     // The data of a failed drill is kept for diagnosis.
     if temporary && (outcome.is_ok() || stopped.get()) {
         std::fs::remove_dir_all(&dir)
@@ -212,12 +236,43 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     outcome
 }
 
-async fn drill(
+/// Runs the drill, writes its JUnit file, and fails if a check has failed.
+async fn drill_and_judge(
     args: &Args,
     dir: PathBuf,
     course: FaultPlan,
     stop: impl Future<Output = &'static str>,
 ) -> anyhow::Result<()> {
+    let (name, io) = (args.scenario.name(&course), Io::real());
+    let started_ns = io.mono_ns();
+    let write_junit = |error: Option<String>, checks: &[Check]| {
+        let checks = [&[Check::new("completion", error)], checks].concat();
+        let time = Duration::from_nanos(io.mono_ns() - started_ns);
+        args.junit
+            .iter()
+            .try_for_each(|path| write(path, &junit::document(name, time, &checks)))
+    };
+    // A drill that is killed must not leave the result of an earlier one.
+    write_junit(Some("the drill did not finish".to_owned()), &[])?;
+    let outcome = drill(args, dir, course, stop).await;
+    let error = outcome.as_ref().err().map(|why| format!("{why:#}"));
+    let written = write_junit(error, outcome.as_deref().unwrap_or_default());
+    if outcome?.iter().any(Check::has_failed) {
+        bail!("the drill failed its checks; see the report");
+    }
+    written
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+async fn drill(
+    args: &Args,
+    dir: PathBuf,
+    course: FaultPlan,
+    stop: impl Future<Output = &'static str>,
+) -> anyhow::Result<Vec<Check>> {
     let scenarios = course.scenarios();
     let settings = Settings {
         plan: Plan {
@@ -250,7 +305,8 @@ async fn drill(
         files: args.files,
     };
     if args.scenario == Choice::Everything {
-        return drill_everything(args, &settings.plan, stop).await;
+        drill_everything(args, &settings.plan, stop).await?;
+        return Ok(Vec::new());
     }
     let tell = |line: &str| note!("{line}");
     let upgrade = args.to.clone().map(|binary| Upgrade {
@@ -264,17 +320,17 @@ async fn drill(
         (_, None) => Script::FaultPlan,
     };
     let needs_testbed = scenarios.iter().any(|s| s.needs_testbed());
-    let testbed = links(args).or(needs_testbed.then(Links::default));
-    let report = drill::run_with(&settings, script, testbed, tell, stop).await?;
+    let mut options = drill::Options::default();
+    options.testbed = links(args).or(needs_testbed.then(Links::default));
+    options.seed = args.seed;
+    options.max_failover = args.max_failover;
+    let report =
+        drill::run_with_options(&settings, script, options, Box::new(tell), Box::pin(stop)).await?;
     if let Some(path) = &args.html {
-        std::fs::write(path, report.html())
-            .with_context(|| format!("cannot write {}", path.display()))?;
+        write(path, &report.html())?;
     }
     print(args, serde_json::to_string_pretty(&report)?, &report.text())?;
-    if !report.is_clean() {
-        bail!("the drill failed its checks; see the report");
-    }
-    Ok(())
+    Ok(report.checks())
 }
 
 /// The links of the testbed, if an option asks for it.
@@ -293,12 +349,27 @@ fn print(args: &Args, json: String, text: &str) -> anyhow::Result<()> {
     match &args.json {
         Some(path) if path.as_os_str() == "-" => output::line(&json),
         Some(path) => {
-            std::fs::write(path, json + "\n")
-                .with_context(|| format!("cannot write {}", path.display()))?;
+            write(path, &(json + "\n"))?;
             output::line(text)
         }
         None => output::line(text),
     }
+}
+
+/// Refuses a limit that could never apply.
+fn check_max_failover(args: &Args, course: &FaultPlan) -> anyhow::Result<()> {
+    let is_measured = |s: &Scenario| s.hits_leader() || *s == Scenario::Random;
+    if args.max_failover.is_none() || course.scenarios().iter().any(is_measured) {
+        return Ok(());
+    }
+    let names = Scenario::ALL
+        .iter()
+        .filter(|s| is_measured(s))
+        .map(|s| s.name());
+    Err(usage(format!(
+        "--max-failover requires one of these scenarios: {}",
+        Vec::from_iter(names).join(", ")
+    )))
 }
 
 /// Refuses options that only the `everything` scenario has, or that it lacks.
@@ -309,6 +380,10 @@ fn check_everything(args: &Args) -> anyhow::Result<()> {
     } else if args.cluster.is_some() || args.namespaces || args.disks || args.html.is_some() {
         Some(
             "the everything scenario starts its own cluster and writes no web page; omit --cluster, --namespaces, --disks and --html",
+        )
+    } else if args.seed.is_some() {
+        Some(
+            "the everything scenario has its own workload, on which its faults depend; omit --seed",
         )
     } else {
         (usize::from(args.namenodes) > everything::testbed::NAMENODES)

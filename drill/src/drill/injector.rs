@@ -2,6 +2,7 @@
 
 mod partial;
 
+use crate::random::Random;
 use crate::report::Fault;
 use crate::scenario::Scenario;
 use crate::schedule::{FaultPlan, ScheduledFault};
@@ -36,6 +37,7 @@ const MAX_LAG: u64 = 200;
 pub(super) struct FaultInjector {
     pub shared: Arc<Shared>,
     pub target: Target,
+    pub random: Random,
     pub faults: Vec<Fault>,
     /// When injection of the current fault completed.
     pub done_ns: u64,
@@ -91,7 +93,7 @@ impl FaultInjector {
     }
 
     pub fn draw(&self, below: u64) -> u64 {
-        self.shared.io.random_u64() % below.max(1)
+        self.random.below(below)
     }
 
     fn pick(&self, scenario: Scenario) -> Scenario {

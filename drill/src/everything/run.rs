@@ -2,11 +2,12 @@
 
 use super::model::{File, Model};
 use super::testbed::{Mount, Node, OpenFile, Testbed, root_addrs};
+use crate::random::Random;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId};
 use boomfs_io::Io;
 use serde::de::DeserializeOwned;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -76,7 +77,7 @@ pub struct Run<'a> {
     pub busy: RefCell<BTreeSet<u64>>,
     sessions: RefCell<BTreeMap<usize, Rc<Session>>>,
     admin: RefCell<Client>,
-    random: Cell<u64>,
+    random: Random,
 }
 
 impl<'a> Run<'a> {
@@ -90,17 +91,13 @@ impl<'a> Run<'a> {
             busy: RefCell::default(),
             sessions: RefCell::default(),
             admin: RefCell::new(admin),
-            random: Cell::new(seed),
+            random: Random::new(seed),
         }
     }
 
-    /// A random number below `limit`, or 0, from SplitMix64.
+    /// A random number below `limit`, or 0.
     pub fn below(&self, limit: usize) -> usize {
-        let mut z = self.random.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.random.set(z);
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % limit.max(1) as u64) as usize
+        self.random.below(limit as u64) as usize
     }
 
     pub fn one_in(&self, cases: usize) -> bool {
