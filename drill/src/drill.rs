@@ -6,6 +6,7 @@ mod lineage;
 mod partition;
 mod upgrade;
 
+pub use crate::application::Application;
 pub use crate::scenario::{
     ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, UPGRADE,
 };
@@ -14,6 +15,7 @@ pub use crate::{report::failovers, workload::OPERATION_TIMEOUT as OPERATION};
 pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
+use crate::application::Running;
 use crate::cluster::Cluster;
 use crate::hosts::Links;
 use crate::mounted::Mount;
@@ -30,6 +32,7 @@ use boomfs_io::Io;
 use checks::gather;
 use injector::{FaultInjector, GATEWAYS, MOUNT_HOST};
 use std::pin::Pin;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
@@ -226,12 +229,32 @@ async fn drive(
     ));
     let (work_dir, preloaded) = unless_stopped(stop.as_mut(), async {
         let work_dir = WorkDir::make(io.clone(), addrs.clone()).await?;
+        if settings.mount || options.application.is_some() {
+            work_dir.take_ownership(io.clone(), addrs.clone()).await?;
+        }
         let preloaded =
             PreloadedFiles::make(io.clone(), addrs.clone(), work_dir.ino, settings.files).await?;
         Ok((work_dir, preloaded))
     })
     .await?;
     let shared = Arc::new(Shared::new(io, settings.pause, live > 0, work_dir.ino));
+    let mut running = None;
+    if let Some(application) = options.application {
+        let boomfs = [
+            mount_command(settings, &mut target)?,
+            mount_command(settings, &mut target)?,
+        ];
+        let directories = (settings.plan.folder.as_path(), work_dir.name.as_str());
+        running = Some(
+            Running::start(
+                application,
+                shared.clone(),
+                (boomfs, addrs.clone()),
+                directories,
+            )
+            .await?,
+        );
+    }
     let mut clients: Vec<_> = (0..=settings.clients)
         .map(|number| {
             let mix = match number {
@@ -264,6 +287,7 @@ async fn drive(
         shared: shared.clone(),
         target,
         random: Random::new(seed),
+        application: running.as_ref().map(|running| running.driver.clone()),
         faults: Vec::new(),
         done_ns: 0,
     };
@@ -297,6 +321,7 @@ async fn drive(
             ));
         }
         clients.iter().for_each(JoinHandle::abort);
+        drop(running);
         if let Some((mount, worker)) = mounted {
             mount.give_up();
             // The worker's error is expected after the mount was killed.
@@ -311,6 +336,11 @@ async fn drive(
     {
         losses.push(Loss::of_error("mount workload", &why));
     }
+    let mut application = None;
+    if let Some(running) = running {
+        progress("waiting for the application");
+        application = Some(unless_stopped(stop.as_mut(), running.finish()).await?);
+    }
     let gathered = gather(&shared, &addrs, clients);
     let (directories, unread) = unless_stopped(stop.as_mut(), gathered).await?;
     losses.extend(unread);
@@ -318,8 +348,14 @@ async fn drive(
     losses.extend(broken(&directories));
     let files = preloaded.losses(shared.io.clone(), addrs.clone());
     losses.extend(unless_stopped(stop.as_mut(), files).await?);
-    if settings.given.is_some() && losses.is_empty() {
-        work_dir.remove(shared.io.clone(), addrs.clone()).await?;
+    if settings.given.is_some() {
+        match losses.is_empty() && application.as_ref().is_none_or(|done| done.has_passed()) {
+            true => work_dir.remove(shared.io.clone(), addrs.clone()).await?,
+            false => progress(&format!(
+                "the drill's files were kept in /{}",
+                work_dir.name
+            )),
+        }
     }
     let mut compared = Vec::new();
     if let Target::Own(cluster) = &injector.target {
@@ -340,6 +376,7 @@ async fn drive(
         losses,
         &shared,
     );
+    report.application = application;
     report.seed = Some(seed);
     report.max_failover_ms = options.max_failover.map(|limit| limit.as_secs_f64() * 1e3);
     report.digests = compared;
@@ -405,16 +442,21 @@ async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize>
     Ok(status?.nodes.iter().filter(|d| d.live).count())
 }
 
+/// A `boomfs` command on the host of the mounts.
+fn mount_command(settings: &Settings, target: &mut Target) -> Result<Command> {
+    match target {
+        Target::Own(cluster) => cluster.client_command(MOUNT_HOST),
+        Target::Given(_) => Ok(settings.plan.command()),
+    }
+}
+
 async fn start_mounted(
     settings: &Settings,
     shared: &Arc<Shared>,
     target: &mut Target,
     work_dir: &str,
 ) -> Result<(Arc<Mount>, JoinHandle<Result<()>>)> {
-    let boomfs = match target {
-        Target::Own(cluster) => cluster.client_command(MOUNT_HOST)?,
-        Target::Given(_) => settings.plan.command(),
-    };
+    let boomfs = mount_command(settings, target)?;
     let (addrs, place) = (target.addrs(), settings.plan.folder.join("mount"));
     let start = move || Mount::start(boomfs, &place, &addrs);
     let mount = tokio::task::spawn_blocking(start).await;

@@ -10,6 +10,7 @@
 mod action;
 #[doc(hidden)]
 pub mod append_log;
+mod application;
 #[doc(hidden)]
 pub mod cluster;
 #[cfg(test)]

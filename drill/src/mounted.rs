@@ -22,6 +22,7 @@ const LONGEST: u64 = 64 << 10;
 pub struct Mount {
     process: Process,
     place: PathBuf,
+    is_stopped: bool,
 }
 
 impl Mount {
@@ -52,6 +53,7 @@ impl Mount {
         Ok(Mount {
             process,
             place: place.to_owned(),
+            is_stopped: false,
         })
     }
 
@@ -60,6 +62,14 @@ impl Mount {
         // The process may have exited already.
         let _ = self.process.signal(Signal::KILL);
         self.detach();
+    }
+
+    /// Unmounts. An error can mean that buffered changes were lost.
+    pub(crate) fn stop(&mut self) -> Result<()> {
+        if std::mem::replace(&mut self.is_stopped, true) {
+            return Ok(());
+        }
+        self.process.stop(MOUNT).inspect_err(|_| self.detach())
     }
 
     fn detach(&self) {
@@ -94,9 +104,8 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        if self.process.stop(MOUNT).is_err() {
-            self.detach();
-        }
+        // The mount is gone in either case.
+        let _ = self.stop();
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub use Distribution as Spread;
 
+use crate::application::{ApplicationReport, CommandReport};
 use crate::digests::Comparison;
 use crate::history::Operation;
 use crate::junit::{Check, Outcome, escape};
@@ -133,6 +134,8 @@ pub struct Report {
     /// The limit on the time of a failover.
     #[serde(default)]
     pub max_failover_ms: Option<f64>,
+    #[serde(default)]
+    pub(crate) application: Option<ApplicationReport>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
@@ -206,6 +209,7 @@ impl Report {
             digests: Vec::new(),
             seed: None,
             max_failover_ms: None,
+            application: None,
             dots,
         }
     }
@@ -257,7 +261,51 @@ impl Report {
                 )),
             },
         });
-        Vec::from_iter(failover)
+        let mut checks = Vec::from_iter(failover);
+        if let Some(ApplicationReport { run, verify }) = &self.application {
+            checks.push(Check::new("run command", self.explain(run)));
+            checks.extend(
+                verify
+                    .iter()
+                    .map(|verify| Check::new("verify command", self.explain(verify))),
+            );
+        }
+        checks
+    }
+
+    /// Why a command failed, with its last lines among the faults of that time and the one before.
+    fn explain(&self, command: &CommandReport) -> Option<String> {
+        let mut text = command.failure.clone()?;
+        let mut events = vec![(
+            command.from_ns,
+            format!("command starts: {}", command.command),
+        )];
+        events.extend(
+            command
+                .output
+                .iter()
+                .map(|line| (line.at_ns, format!("| {}", line.text))),
+        );
+        events.push((command.to_ns, "command ends".to_owned()));
+        let earlier = self
+            .faults
+            .partition_point(|fault| fault.to_ns < command.from_ns);
+        let faults = (1..).zip(&self.faults).skip(earlier.saturating_sub(1));
+        for (number, fault) in faults.take_while(|(_, fault)| fault.from_ns <= command.to_ns) {
+            events.push((
+                fault.from_ns,
+                format!("fault {number} starts: {}", fault.what),
+            ));
+            events.push((fault.to_ns, format!("fault {number} ends")));
+        }
+        events.sort_by_key(|(at_ns, _)| *at_ns);
+        for (at_ns, event) in events {
+            let event = event
+                .replace(['\t', '\n'], " ")
+                .replace(char::is_control, "?");
+            text += &format!("\n{:9.3} s  {event}", ms(at_ns) / 1e3);
+        }
+        Some(text)
     }
 
     /// Renders a plain-text summary.
@@ -293,6 +341,12 @@ impl Report {
                 self.failover.p99_ms,
                 self.failover.most_ms,
                 self.never_recovered
+            );
+        }
+        if let Some(application) = &self.application {
+            text += &format!(
+                "executions of the run command: {}\n",
+                application.run.executions
             );
         }
         for comparison in &self.digests {
@@ -522,6 +576,7 @@ mod tests {
             digests: Default::default(),
             seed: None,
             max_failover_ms: None,
+            application: None,
             scenario: Scenario::KillLeader.name().to_owned(),
             namenodes: 3,
             datanodes: 0,

@@ -1,5 +1,6 @@
 //! The configuration of a drill.
 
+use crate::application::Application;
 use crate::cluster::Plan;
 use crate::existing::ExistingCluster;
 use crate::hosts::Links;
@@ -35,4 +36,6 @@ pub struct Options {
     pub seed: Option<u64>,
     /// The drill fails if a failover takes longer.
     pub max_failover: Option<Duration>,
+    /// The user's commands, which run beside the drill's own clients.
+    pub application: Option<Application>,
 }

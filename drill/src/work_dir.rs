@@ -1,7 +1,7 @@
 //! The drill's working directory in the filesystem under test.
 
 use anyhow::{Context, Result};
-use boomfs_client::{At, Caller, Client, Config, Entry, Error, Ino, Kind};
+use boomfs_client::{At, Caller, Client, Config, Entry, Error, Ino, Kind, SetAttr};
 use boomfs_io::Io;
 
 /// Entries per readdir request.
@@ -30,6 +30,26 @@ impl WorkDir {
         client.close().await?;
         let ino = made.with_context(|| format!("cannot create /{name}"))?.ino;
         Ok(WorkDir { name, ino })
+    }
+
+    /// Gives the directory to the user of this process, as whom its mounts act.
+    pub async fn take_ownership(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
+        let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+        if uid.is_root() {
+            return Ok(());
+        }
+        let owner = SetAttr {
+            uid: Some(uid.as_raw()),
+            gid: Some(gid.as_raw()),
+            ..SetAttr::default()
+        };
+        let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
+        let place = entry_at(Ino::ROOT, self.name.as_bytes());
+        let changed = client.setattr(&Caller::default(), &place, owner).await;
+        client.close().await?;
+        changed
+            .map(drop)
+            .with_context(|| format!("cannot change the owner of /{}", self.name))
     }
 
     /// Removes the directory recursively.

@@ -18,6 +18,7 @@ use boomfs_drill::junit::{self, Check};
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
 use boomfs_io::{Io, keyring};
+use clap::builder::NonEmptyStringValueParser;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -94,6 +95,18 @@ pub struct Args {
     /// Add a client that uses a FUSE mount
     #[arg(long)]
     mount: bool,
+    /// Repeat this shell command in a mounted directory until the last fault has ended. If it fails, so does the drill
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    run: Option<String>,
+    /// Afterward, run this shell command in the same directory on a new mount
+    #[arg(long, value_name = "COMMAND", requires = "run", value_parser = NonEmptyStringValueParser::new())]
+    verify: Option<String>,
+    /// Time that --run may take after the last fault, and that --verify may take
+    #[arg(long, value_name = "DURATION", default_value = "5m", requires = "run", value_parser = parse::duration)]
+    command_timeout: Duration,
+    /// Comma-separated mount options for --run and --verify, such as delegate=all
+    #[arg(long, value_name = "OPTIONS", requires = "run")]
+    mount_options: Option<String>,
     /// Number of empty files to create before the first fault and verify after the last
     #[arg(long, value_name = "N", default_value_t = 0)]
     files: u64,
@@ -322,6 +335,12 @@ async fn drill(
     let needs_testbed = scenarios.iter().any(|s| s.needs_testbed());
     let mut options = drill::Options::default();
     options.testbed = links(args).or(needs_testbed.then(Links::default));
+    options.application = args.run.clone().map(|run| {
+        let mut application = drill::Application::new(run, args.command_timeout);
+        application.verify.clone_from(&args.verify);
+        application.mount_options.clone_from(&args.mount_options);
+        application
+    });
     options.seed = args.seed;
     options.max_failover = args.max_failover;
     let report =
@@ -381,9 +400,9 @@ fn check_everything(args: &Args) -> anyhow::Result<()> {
         Some(
             "the everything scenario starts its own cluster and writes no web page; omit --cluster, --namespaces, --disks and --html",
         )
-    } else if args.seed.is_some() {
+    } else if args.seed.is_some() || args.run.is_some() {
         Some(
-            "the everything scenario has its own workload, on which its faults depend; omit --seed",
+            "the everything scenario has its own workload, on which its faults depend; omit --run and --seed",
         )
     } else {
         (usize::from(args.namenodes) > everything::testbed::NAMENODES)

@@ -2,6 +2,7 @@
 
 mod partial;
 
+use crate::application::Driver;
 use crate::random::Random;
 use crate::report::Fault;
 use crate::scenario::Scenario;
@@ -38,6 +39,7 @@ pub(super) struct FaultInjector {
     pub shared: Arc<Shared>,
     pub target: Target,
     pub random: Random,
+    pub application: Option<Arc<Driver>>,
     pub faults: Vec<Fault>,
     /// When injection of the current fault completed.
     pub done_ns: u64,
@@ -59,6 +61,9 @@ impl FaultInjector {
                     self.shared.io.sleep(Duration::from_millis(wait)).await;
                     let what = self.fault(*scenario).await?;
                     progress(&format!("{round}/{rounds}: {what}"));
+                    if self.has_application_failed() {
+                        break;
+                    }
                 }
             }
             FaultPlan::Schedule(all) => {
@@ -68,12 +73,19 @@ impl FaultInjector {
                     self.shared.io.sleep(at.saturating_sub(passed)).await;
                     let what = self.fault(*scenario).await?;
                     progress(&format!("{} s: {what}", at.as_secs_f64()));
+                    if self.has_application_failed() {
+                        break;
+                    }
                 }
             }
         }
         self.wait_healthy().await?;
         self.shared.io.sleep(Duration::from_millis(500)).await;
         Ok(())
+    }
+
+    fn has_application_failed(&self) -> bool {
+        self.application.as_deref().is_some_and(Driver::has_failed)
     }
 
     /// Injects and undoes one fault, and returns its description.
