@@ -44,6 +44,11 @@ pub fn json(value: &serde_json::Value) -> anyhow::Result<()> {
     line(&value.to_string())
 }
 
+/// Quotes text for a POSIX shell.
+pub fn shell_quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// An empty table with a header.
 pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
     let mut table = Table::new();

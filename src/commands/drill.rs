@@ -1,5 +1,7 @@
 //! `boomfs drill`: injects faults into a cluster under load and checks for data loss.
 
+mod init;
+
 use crate::errors::usage;
 use crate::host::Signals;
 use crate::log::note;
@@ -24,7 +26,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Fault to inject; see --list
     #[arg(value_name = "SCENARIO", default_value = "kill-leader", value_parser = scenario)]
     scenario: Choice,
@@ -136,6 +141,12 @@ pub struct Args {
     junit: Option<PathBuf>,
 }
 
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    /// Write the file for --cluster from a running cluster, with ssh and systemd commands to review
+    Init(init::Args),
+}
+
 /// A fixed fault, faults that follow from the lineage of a write, the restarts of an upgrade, outages of a partition,
 /// or a mix of all features and faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,6 +188,9 @@ fn scenario(name: &str) -> Result<Choice, String> {
 
 /// Runs the drill. Fails if the cluster does not recover or a check finds a violation.
 pub async fn run(args: Args) -> anyhow::Result<()> {
+    if let Some(Command::Init(args)) = args.command {
+        return init::run(args).await;
+    }
     if args.list {
         let widest = Scenario::ALL.iter().map(|s| s.name().len()).max();
         let widest = widest.unwrap_or(0);

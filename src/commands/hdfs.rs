@@ -195,7 +195,8 @@ async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
         replication: client.replication(),
         block_size: client.block_size(),
     };
-    let export = |name: &str, value: &str| format!("export {name}={}\n", quoted(value));
+    let export =
+        |name: &str, value: &str| format!("export {name}={}\n", output::shell_quoted(value));
     let mut exports = export("HADOOP_CONF_DIR", dir);
     let user = credential
         .as_ref()
@@ -232,13 +233,8 @@ async fn configure(client: &Client, args: &Configure) -> anyhow::Result<()> {
     output::line(&format!(
         "to use hdfs://{}/, run: . {}",
         args.nameservice,
-        quoted(&env)
+        output::shell_quoted(&env)
     ))
-}
-
-/// Quotes text for a POSIX shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Writes a new file, so that the mode of an earlier one does not carry over.
