@@ -18,6 +18,7 @@ mod data_loss;
 mod delegations;
 mod disks;
 mod docs;
+mod drills;
 mod engines;
 mod everything;
 mod failover;
