@@ -1,5 +1,6 @@
 //! A local cluster whose processes can be killed, paused and restarted. Node indexes start at 0.
 
+mod members;
 mod partition;
 mod releases;
 
@@ -171,7 +172,7 @@ impl Cluster {
             let addr = part.addr.clone();
             cluster.namenodes.push(part);
             if number > 1 {
-                cluster.boomfs(&["namenode", "add", &addr, "--namenodes", &join.join(",")])?;
+                members::add(&plan.io()?, join, &addr)?;
             }
         }
         (0..plan.datanodes).try_for_each(|_| cluster.add_datanode())?;

@@ -23,6 +23,7 @@ use crate::preload::PreloadedFiles;
 use crate::random::Random;
 use crate::report::{Loss, Report};
 use crate::target::Target;
+use crate::tool::require_root;
 use crate::work_dir::WorkDir;
 use crate::workload::{OpMix, Shared, work};
 use crate::{Engines, digests, hdfs, leaders};
@@ -179,7 +180,8 @@ impl Script<'_> {
                     "the kill-partition drill adds a partition to its own cluster; omit --cluster, --namespaces and --disks"
                 )
             }
-            Script::Upgrade(upgrade) => upgrade.check(settings),
+            Script::Upgrade(upgrade) => upgrade.check(settings).and(require_root()),
+            Script::KillPartition(_) => require_root(),
             _ => Ok(()),
         }
     }

@@ -7,6 +7,7 @@ use crate::existing::ExistingCluster;
 use crate::hosts::Hosts;
 use crate::identify;
 use crate::scenario::Scenario;
+use crate::tool::require_root;
 use anyhow::{Result, bail, ensure};
 use boomfs_client::{Identity, NodeId};
 use boomfs_io::Io;
@@ -161,6 +162,9 @@ impl Target {
                 "no scenario can run: the cluster file must define a pair of commands, such as \"kill\" and \"start\""
             ),
             _ => {}
+        }
+        if matches!(scenario, Scenario::LoseNamenode | Scenario::ChangeNamenodes) {
+            require_root()?;
         }
         Ok(())
     }

@@ -17,3 +17,12 @@ pub fn run(command: &mut Command) -> Result<String> {
     );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
+
+/// Refuses a scenario that runs the administrative commands of `boomfs`, unless they would be allowed.
+pub fn require_root() -> Result<()> {
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "this scenario runs administrative commands; run it as root"
+    );
+    Ok(())
+}

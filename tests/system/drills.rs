@@ -198,3 +198,20 @@ fn options_that_would_check_nothing_are_refused() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_drill_needs_no_root() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    // The user may not be allowed into the directory of the binary.
+    env.script("chmod 777 . && cp \"$BOOMFS\" boomfs")?.ok()?;
+    let drill = |scenario: &str| {
+        let user = "setpriv --reuid 4001 --regid 4001 --clear-groups";
+        env.script(&format!(
+            "{user} ./boomfs drill {scenario} --rounds 1 --datanodes 1 --data {scenario}"
+        ))
+    };
+    assert!(drill("kill-leader")?.ok()?.contains("leader faults: 1"));
+    assert!(drill("kill-partition")?.stderr.contains("run it as root"));
+    Ok(())
+}
