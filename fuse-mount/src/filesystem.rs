@@ -428,7 +428,7 @@ impl Filesystem for FuseHandler {
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
         answer!(self, ticket, reply, |state| async {
-            let pending = state.writes.begin((file.ino, offset..offset + data.len() as u64));
+            let pending = state.fills.begin_write((file.ino, offset..offset + data.len() as u64));
             state.written_by(&requester, file.ino, Some(set_id)).await?;
             let written = state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await?;
             drop(pending);

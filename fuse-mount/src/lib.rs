@@ -20,6 +20,7 @@ mod eager;
 mod error;
 mod features;
 mod filesystem;
+mod fills;
 mod flags;
 mod flush;
 mod handles;

@@ -26,6 +26,12 @@ impl<T> Pending<T> {
         Guard { all: self, request }
     }
 
+    pub(crate) fn for_each(&self, visit: impl Fn(&T)) {
+        self.lock()
+            .iter()
+            .for_each(|request| visit(&request.subject));
+    }
+
     /// Waits for one matching request. False if there is none.
     pub(crate) async fn wait(&self, matches: impl Fn(&T) -> bool) -> bool {
         let Some(request) = self.lock().iter().find(|r| matches(&r.subject)).cloned() else {
@@ -40,6 +46,12 @@ impl<T> Pending<T> {
 pub(crate) struct Guard<'a, T> {
     all: &'a Pending<T>,
     request: Arc<Request<T>>,
+}
+
+impl<T> Guard<'_, T> {
+    pub(crate) fn subject(&self) -> &T {
+        &self.request.subject
+    }
 }
 
 impl<T> Drop for Guard<'_, T> {

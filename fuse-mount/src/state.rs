@@ -9,6 +9,7 @@ use crate::counters::Counters;
 use crate::deferred::DeferredFlushes;
 use crate::dentries::{Dentries, Entry};
 use crate::dirs::{Listings, OpenDir};
+use crate::fills::Fills;
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
 use crate::lock_grants::LockGrants;
@@ -26,7 +27,6 @@ use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -48,7 +48,7 @@ pub(crate) struct State {
     pub dentries: Dentries,
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
-    pub writes: Pending<(Ino, Range<u64>)>,
+    pub fills: Fills,
     pub releasing: Releasing,
     pub deferred: DeferredFlushes,
     pub dirs: Handles<OpenDir>,
@@ -94,7 +94,7 @@ impl State {
             dentries: Dentries::new(ttl),
             substitutes: Substitutes::default(),
             files: Handles::default(),
-            writes: Pending::new(),
+            fills: Fills::new(),
             releasing: Releasing::default(),
             deferred: DeferredFlushes::default(),
             dirs: Handles::default(),

@@ -11,7 +11,6 @@ use crate::state::{State, failed_inode};
 use boomfs_client::{Error, Ino};
 use bytes::Bytes;
 use fuser::Errno;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// A request is assumed to reach the mount within this time after the kernel has queued it.
@@ -41,18 +40,15 @@ impl State {
             }
         }
         let requested = offset..offset + u64::from(size);
-        // The kernel copies a write into its pages, unlocks them, and then sends the request. If they are invalidated
-        // before the reply, a read would fill them with the old contents, and those would stay cached.
-        let overlaps = |(ino, written): &(Ino, Range<u64>)| {
-            *ino == file.ino && written.start < requested.end && requested.start < written.end
-        };
-        let wait_for_write = async || is_cached && self.writes.wait(overlaps).await;
         loop {
-            while wait_for_write().await {}
+            let fill = match is_cached {
+                true => Some(self.fills.begin_read((file.ino, requested.clone())).await),
+                false => None,
+            };
+            let is_current = || fill.as_ref().is_none_or(|fill| !fill.is_outdated());
             let before = self.inodes.kernel_size(file.ino);
             let data = file.reader.read_at(offset, length).await.map_err(fail)?;
-            // The kernel can send a write later than the read that follows it.
-            if wait_for_write().await {
+            if !is_current() {
                 continue;
             }
             if data.len() == length {
@@ -66,7 +62,7 @@ impl State {
                 is_writer: self.client.turn(file.ino).is_some(),
             };
             // An end of the file must not be older than a larger size that the kernel has learned meanwhile.
-            while self.inodes.kernel_size(file.ino) <= before.max(read.end) {
+            while is_current() && self.inodes.kernel_size(file.ino) <= before.max(read.end) {
                 match is_cached.then(|| self.decide(file.ino, &read)).flatten() {
                     None | Some(Verdict::Answer) => return Ok(data),
                     Some(Verdict::Wait) => tokio::time::sleep(RETRY).await,
