@@ -40,7 +40,8 @@ fn example(name: &str, rounds: u32, damage: &str) -> Result<()> {
     let verify = format!("{script} verify && {damage} && ! {script} verify");
     let options = format!("kill-leader --rounds {rounds} --run '{script} run' --verify '{verify}'");
     let (_, report) = drill(&env, name, &options, 0)?;
-    assert_eq!(report["application"]["verify"]["executions"], 1);
+    let executions = report.pointer("/application/verify/executions");
+    assert_eq!(executions, Some(&1.into()));
     assert_eq!(failed_cases(&env, name)?, "");
     Ok(())
 }
