@@ -5,6 +5,7 @@ use crate::convert::{self, OpenMode};
 use crate::counters::Call;
 use crate::eager;
 use crate::handles::OpenFile;
+use crate::ops::coherent_write::Source;
 use crate::ops::locks::LockRequest;
 use crate::procfs;
 use crate::requests::Ticket;
@@ -427,17 +428,17 @@ impl Filesystem for FuseHandler {
         let ticket = self
             .begin(Call::Write, request, number)
             .direct(is_direct(flags));
-        answer!(self, ticket, reply, |state| async {
-            let pending = state.fills.begin_write((file.ino, offset..offset + data.len() as u64));
+        // Only direct writes have an owner.
+        let source = match lock_owner {
+            _ if from_pages => Source::Mapping,
+            Some(_) => Source::Direct,
+            None => Source::Buffered,
+        };
+        let range = offset..offset + data.len() as u64;
+        answer!(self, ticket, reply, |state| state.write_coherently(&file, range, source, ticket.thread, async {
             state.written_by(&requester, file.ino, Some(set_id)).await?;
-            let written = state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await?;
-            drop(pending);
-            // Only direct writes have an owner.
-            if lock_owner.is_some() {
-                state.drop_overtaking_read(file.ino, offset, written).await;
-            }
-            Ok(written)
-        },
+            state.write(&file, offset, data, OpenMode::new(flags), requester.thread, from_pages).await
+        }),
             written => reply.written(written));
     }
 

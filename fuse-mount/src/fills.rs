@@ -2,7 +2,7 @@
 //!
 //! The kernel copies a write into its pages, unlocks them, and then sends the request. If they are invalidated before
 //! the reply, a read would fill them with the old contents, and those would stay cached. The write can even arrive
-//! after that read. It is noticed until the read is answered, but not later.
+//! after that read. It is noticed here until the read is answered, and by [`crate::overtaking_reads`] later.
 
 use crate::pending::{Guard, Pending};
 use boomfs_client::Ino;

@@ -5,6 +5,7 @@ use crate::hash::HashMap;
 use boomfs_client::{BackgroundClose, FileReader, FileWriter, Ino, LeasePeriod};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 use tokio::sync::OnceCell;
 
 /// A handle table. Numbers are never reused.
@@ -59,6 +60,7 @@ impl<T> Handles<T> {
 pub(crate) struct OpenFile {
     pub ino: Ino,
     pub opened: OpenMode,
+    pub opened_at: Instant,
     /// The process that opened it is in `/proc`.
     pub is_opener_visible: bool,
     pub reader: FileReader,

@@ -11,6 +11,7 @@
 use crate::convert::{file_attr, partial_file_attr};
 use crate::hash::HashMap;
 use crate::kernel_size::KernelSize;
+use crate::overtaking_reads::OvertakingReads;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
 use fuser::{FileAttr, FileType};
 use std::hash::BuildHasher;
@@ -75,6 +76,8 @@ struct Inode {
     /// The mode, owner and group in the last attributes.
     permissions: [u32; 3],
     size: KernelSize,
+    /// Allocated on first use, and freed by the last close.
+    overtaking: Option<Box<OvertakingReads>>,
     /// The last attributes of a directory or special file. The NameNode does not track opens of these, so they are
     /// needed for `fstat` after a removal.
     last: Option<Box<Remembered>>,
@@ -131,6 +134,10 @@ impl Inode {
             && self.has_permissions_of(attr)
     }
 
+    fn overtaking(&mut self) -> &mut OvertakingReads {
+        self.overtaking.get_or_insert_default()
+    }
+
     fn has_permissions_of(&self, attr: &Attr) -> bool {
         self.permissions == [attr.mode, attr.uid, attr.gid]
     }
@@ -142,6 +149,9 @@ impl Inode {
             0 => active.map_or(Duration::MAX, |at| now - at),
             _ => Duration::ZERO,
         };
+        if self.opens > 0 && !self.size.is_exactly(attr.size) {
+            self.overtaking().reply_invalidates(now);
+        }
         // A read in progress must notice the size that comes with new permissions.
         let has_precedence = self.opens > 0 && !self.has_permissions_of(attr);
         if is_writer || has_precedence || idle_for >= REPLY_OVERLAP {
@@ -500,6 +510,9 @@ impl Inodes {
                     .told
                     .is_some_and(|told| told != version || inode.size.min() < version.size),
             };
+            if !advice.keep_cache {
+                inode.overtaking().reply_invalidates(Instant::now());
+            }
             inode.data = Some(version.contents);
             inode.told = Some(version);
             inode.newest = inode.newest.max(version.contents);
@@ -515,6 +528,7 @@ impl Inodes {
                 inode.opens = inode.opens.saturating_sub(1);
                 if inode.opens == 0 {
                     inode.size.closed();
+                    inode.overtaking.take_if(|reads| !reads.is_invalidating());
                     // Either an open has dropped the pages, or `data` makes the next one do so.
                     inode.invalidated = inode.outdated;
                 }
@@ -611,6 +625,15 @@ impl Inodes {
         act: impl FnOnce(&mut KernelSize, Instant) -> T,
     ) -> Option<T> {
         self.with(|table| Some(act(&mut table.get_mut(&ino)?.size, Instant::now())))
+    }
+
+    /// Like [`Inodes::with_size`].
+    pub(crate) fn with_overtaking<T>(
+        &self,
+        ino: Ino,
+        act: impl FnOnce(&mut OvertakingReads, Instant) -> T,
+    ) -> Option<T> {
+        self.with(|table| Some(act(table.get_mut(&ino)?.overtaking(), Instant::now())))
     }
 
     /// The kernel's size of a file is now at least `end`.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Refusals remembered per file. A forgotten one causes another refusal.
 const MAX_REFUSALS: usize = 256;
 /// The longest wait for a step in the kernel whose completion is not reported.
-const MAX_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// A page cache read that has reached the end of the file.
 pub(crate) struct ShortRead {
@@ -150,6 +150,10 @@ pub(crate) struct KernelSize {
 impl KernelSize {
     pub(crate) fn min(&self) -> u64 {
         self.min
+    }
+
+    pub(crate) fn is_exactly(&self, size: u64) -> bool {
+        (self.min, self.max) == (size, size)
     }
 
     fn outdate(&mut self, now: Instant) {

@@ -35,6 +35,7 @@ mod mount;
 mod mountinfo;
 mod notify;
 mod ops;
+mod overtaking_reads;
 mod pending;
 mod prefetch;
 mod preflight;

@@ -13,9 +13,12 @@ use boomfs_client::Ino;
 use fuser::{INodeNo, Notifier};
 use std::collections::HashSet;
 use std::ffi::OsStr;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// The files in the queue. Each is queued at most once, which bounds the queue without losing an invalidation.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +82,7 @@ impl Notify {
         let inodes = self.inodes.clone();
         let extend = move || {
             let dropping = InodeUpdate::begin_blocking(&inodes, ino);
-            invalidate(&notifier, ino);
+            invalidate(&notifier, &inodes, ino);
             let storing = InodeUpdate::begin_blocking(&inodes, ino);
             let is_raised = dropping.raise(size, || {
                 if let Err(error) = notifier.store(INodeNo(ino.0), size - 1, &[last]) {
@@ -118,16 +121,23 @@ impl Notify {
         }
     }
 
-    /// Like [`Notify::drop_pages_first`], for a part of the file.
-    pub(crate) async fn drop_range(&self, ino: Ino, offset: u64, length: u32) {
-        if let Some(notifier) = self.notifier.get().cloned() {
-            let inodes = self.inodes.clone();
-            let invalidate = move || {
-                let _update = InodeUpdate::begin_blocking(&inodes, ino);
-                notifier.inval_inode(INodeNo(ino.0), offset.cast_signed(), length.into())
-            };
-            let _ = tokio::task::spawn_blocking(invalidate).await;
-        }
+    /// Invalidates attributes and a part of the file. False if that has not completed after `timeout` in the kernel,
+    /// where it waits for locked pages.
+    pub(crate) async fn drop_range(&self, ino: Ino, range: Range<u64>, timeout: Duration) -> bool {
+        // The kernel takes a length of 0 for the rest of the file.
+        let Some(notifier) = self.notifier.get().filter(|_| !range.is_empty()).cloned() else {
+            return true;
+        };
+        let inodes = self.inodes.clone();
+        let (starting, started) = oneshot::channel();
+        let dropping = tokio::task::spawn_blocking(move || {
+            let _update = InodeUpdate::begin_blocking(&inodes, ino);
+            let (offset, length) = (range.start, range.end - range.start);
+            let _ = starting.send(());
+            notifier.inval_inode(INodeNo(ino.0), offset.cast_signed(), length.cast_signed())
+        });
+        let _ = started.await;
+        tokio::time::timeout(timeout, dropping).await.is_ok()
     }
 
     /// Queues an invalidation of attributes and pages.
@@ -150,11 +160,18 @@ fn drop_pages(notifier: &Notifier, inodes: &Inodes, queue: &Receiver<Ino>, queue
 
 fn drop_pages_of(notifier: &Notifier, inodes: &Inodes, ino: Ino) {
     let _update = InodeUpdate::begin_blocking(inodes, ino);
-    inodes.invalidate(ino, || invalidate(notifier, ino));
+    inodes.invalidate(ino, || invalidate(notifier, inodes, ino));
 }
 
-fn invalidate(notifier: &Notifier, ino: Ino) {
+fn invalidate(notifier: &Notifier, inodes: &Inodes, ino: Ino) {
+    let began = inodes.with_overtaking(ino, |reads, now| {
+        reads.begin_invalidation();
+        now
+    });
     if let Err(error) = notifier.inval_inode(INodeNo(ino.0), 0, 0) {
         tracing::debug!(%ino, %error, "cannot invalidate the page cache");
+    }
+    if let Some(began) = began {
+        inodes.with_overtaking(ino, |reads, now| reads.end_invalidation(began, now));
     }
 }

@@ -2,6 +2,7 @@
 
 mod attrs;
 mod cached_paths;
+pub(crate) mod coherent_write;
 mod conditional;
 mod export;
 mod files;

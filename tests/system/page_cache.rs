@@ -2,8 +2,9 @@
 
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
-use boomfs_tests::{Mounts, eventually};
+use boomfs_tests::{Mounts, Process, eventually};
 use rustix::fs::{AtFlags, StatxFlags, statx};
+use rustix::process::Signal;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
@@ -239,6 +240,71 @@ fn a_read_during_a_write_leaves_no_old_contents_in_the_cache() -> Result<()> {
         Ok(())
     };
     while_repeating(&[&|| read_without_fstat(&file).map(drop)], write)?;
+    mounts.stop()
+}
+
+/// Writes a page and then one byte of a mapped file, which delays the request while that file's mount is paused.
+const DELAYED_WRITE: &str = "
+import mmap, os, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+file = os.open(sys.argv[1], os.O_RDWR)
+source = mmap.mmap(os.open(sys.argv[2], os.O_RDONLY), 1, prot=mmap.PROT_READ)
+print('ready', flush=True)
+signal.sigwait([signal.SIGUSR1])
+os.pwritev(file, [b'n' * mmap.PAGESIZE, source], 0)
+print('read', os.pread(file, 1, 0).decode(), flush=True)
+";
+
+/// S13. The pages are invalidated and read again after the kernel has copied a write, but before it sends the request.
+#[test]
+fn a_read_that_overtakes_a_write_leaves_no_old_contents_in_the_cache() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mut mounts = Mounts::start(&env, 1, 1)?;
+    let paused = mounts.add(&[])?;
+    let (length, mut stale) = (1 << 18, Vec::new());
+    for invalidation in ["open", "size", "notification"] {
+        let [here, there] = mounts.files(invalidation);
+        let source = format!("{invalidation}.source");
+        fs::write(there.with_file_name(&source), "s")?;
+        fs::write(&there, vec![b'a'; length])?;
+        let mut command = Command::new("python3");
+        command.args(["-c", DELAYED_WRITE]).arg(&here);
+        let mut writer = Process::start("writer", command.arg(mounts.place(paused)?.join(source)))?;
+        writer.line(MINUTE, |line| line == "ready")?;
+        let reader = File::open(&here)?;
+        let first_byte_becomes = |expected: u8| {
+            eventually(MINUTE, "the first byte", || {
+                let mut byte = [0];
+                reader.read_exact_at(&mut byte, 0)?;
+                ensure!(byte == [expected], "it is {:?}", char::from(byte[0]));
+                Ok(())
+            })
+        };
+        let overtake = || -> Result<()> {
+            writer.signal(Signal::USR1)?;
+            first_byte_becomes(b'n')?;
+            let offset = if invalidation == "size" { length } else { 1 };
+            let remote = File::options().write(true).open(&there)?;
+            remote.write_all_at(b"b", offset as u64)?;
+            drop(remote);
+            let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
+            match invalidation {
+                "open" => drop(File::open(&here)?),
+                _ => drop(statx(&reader, "", flags, StatxFlags::SIZE)?),
+            }
+            first_byte_becomes(b'a')
+        };
+        mounts.signal(paused, Signal::STOP)?;
+        let overtaken = overtake();
+        mounts.signal(paused, Signal::CONT)?;
+        overtaken?;
+        if writer.line(MINUTE, |line| line.starts_with("read "))? != "read n" {
+            stale.push(invalidation);
+        }
+        writer.wait(MINUTE)?;
+    }
+    ensure!(stale.is_empty(), "old contents after {stale:?}");
     mounts.stop()
 }
 

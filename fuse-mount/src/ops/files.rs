@@ -21,6 +21,7 @@ use fuser::{Errno, FileAttr, FopenFlags};
 use rustix::fs::FallocateFlags;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 use tokio::sync::OnceCell;
 
 /// Up to this many bytes, reading and writing is faster than a server-side copy.
@@ -72,6 +73,7 @@ impl State {
             Ok(reader) => Ok(OpenFile {
                 ino,
                 opened,
+                opened_at: Instant::now(),
                 is_opener_visible: crate::procfs::is_visible(thread),
                 reader,
                 writer: OnceCell::new(),

@@ -11,12 +11,7 @@ use crate::state::{State, failed_inode};
 use boomfs_client::{Error, Ino};
 use bytes::Bytes;
 use fuser::Errno;
-use std::time::{Duration, Instant};
-
-/// A request is assumed to reach the mount within this time after the kernel has queued it.
-const MAX_QUEUED: Duration = Duration::from_secs(10);
-/// A locked page may wait for readahead that is queued behind the asynchronous writes.
-const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
+use std::time::Instant;
 
 impl State {
     /// `is_cached` means that the reply fills the page cache.
@@ -40,6 +35,11 @@ impl State {
             }
         }
         let requested = offset..offset + u64::from(size);
+        if is_cached {
+            self.inodes.with_overtaking(file.ino, |reads, now| {
+                reads.read(requested.clone(), thread, now);
+            });
+        }
         loop {
             let fill = match is_cached {
                 true => Some(self.fills.begin_read((file.ino, requested.clone())).await),
@@ -72,15 +72,6 @@ impl State {
                     }
                 }
             }
-        }
-    }
-
-    /// Drops the pages that a read may have filled just before a direct write arrived. Some kernels invalidate them only
-    /// before an asynchronous write.
-    pub(crate) async fn drop_overtaking_read(&self, ino: Ino, offset: u64, length: u32) {
-        if self.inodes.was_filled(ino, MAX_QUEUED) {
-            let dropping = self.notify.drop_range(ino, offset, length);
-            let _ = tokio::time::timeout(INVALIDATION_TIMEOUT, dropping).await;
         }
     }
 
