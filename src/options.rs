@@ -5,11 +5,13 @@ pub mod hdfs;
 pub mod parse;
 mod query;
 mod remote_path;
+mod timing;
 pub mod token;
 
 pub use engine::EngineFlag;
 pub use query::QueryFlags;
 pub use remote_path::RemotePath;
+pub use timing::TimingFlags;
 
 use crate::errors::usage;
 use boomfs_io::address;

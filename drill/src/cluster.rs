@@ -120,6 +120,7 @@ impl Running {
 /// A running cluster. Dropping it kills its processes.
 pub struct Cluster {
     plan: Plan,
+    namenode_args: Vec<String>,
     namenodes: Vec<Node>,
     datanodes: Vec<Node>,
     gateways: Vec<Node>,
@@ -146,9 +147,19 @@ impl Cluster {
 
     /// Like [`Cluster::start`]. With `testbed`, each node has its own host and disk.
     pub fn start_with(plan: &Plan, testbed: Option<Links>) -> Result<Cluster> {
+        Cluster::start_with_args(plan, testbed, Vec::new())
+    }
+
+    /// Like [`Cluster::start_with`], with more arguments for every NameNode.
+    pub(crate) fn start_with_args(
+        plan: &Plan,
+        testbed: Option<Links>,
+        namenode_args: Vec<String>,
+    ) -> Result<Cluster> {
         let links = testbed.or(plan.namespaces.then(Links::default));
         let mut cluster = Cluster {
             plan: plan.clone(),
+            namenode_args,
             namenodes: Vec::new(),
             datanodes: Vec::new(),
             gateways: Vec::new(),
@@ -268,6 +279,9 @@ impl Cluster {
         }
         let mut args = Vec::from([kind, "--data", &data, "--listen", &addr].map(str::to_owned));
         args.extend(more);
+        if kind == "namenode" {
+            args.extend_from_slice(&self.namenode_args);
+        }
         let mut node = Node {
             name,
             binary: self.plan.binary.clone(),

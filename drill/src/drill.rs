@@ -215,7 +215,7 @@ async fn drive(
 ) -> Result<Report> {
     script.check(settings)?;
     // Not cancellable: that would leak a starting process.
-    let mut target = start(settings, options.testbed).await?;
+    let mut target = start(settings, options.testbed, options.namenode_args).await?;
     for scenario in settings.course.scenarios() {
         target.can(scenario)?;
     }
@@ -407,7 +407,11 @@ async fn unless_stopped<T>(
 }
 
 /// Starts a cluster, unless an existing one was specified.
-async fn start(settings: &Settings, testbed: Option<Links>) -> Result<Target> {
+async fn start(
+    settings: &Settings,
+    testbed: Option<Links>,
+    namenode_args: Vec<String>,
+) -> Result<Target> {
     if let Some(given) = &settings.given {
         return Ok(Target::Given(given.clone()));
     }
@@ -422,7 +426,7 @@ async fn start(settings: &Settings, testbed: Option<Links>) -> Result<Target> {
         .iter()
         .any(|s| s.needs_gateways());
     let starting = tokio::task::spawn_blocking(move || {
-        let mut cluster = Cluster::start_with(&plan, testbed)?;
+        let mut cluster = Cluster::start_with_args(&plan, testbed, namenode_args)?;
         if needs_gateways {
             (0..GATEWAYS).try_for_each(|_| cluster.add_gateway())?;
         }

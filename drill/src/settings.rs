@@ -36,6 +36,8 @@ pub struct Options {
     pub seed: Option<u64>,
     /// The drill fails if a failover takes longer.
     pub max_failover: Option<Duration>,
+    /// More arguments of `boomfs namenode`, for a cluster that the drill starts.
+    pub namenode_args: Vec<String>,
     /// The user's commands, which run beside the drill's own clients.
     pub application: Option<Application>,
 }

@@ -133,6 +133,8 @@ pub enum Observation {
     Loses,
     /// The views that are waiting for their first evaluation should get it now.
     Backfills,
+    /// The last leader is probably gone.
+    LeaderUnknown,
 }
 
 /// The events that the server observes.
@@ -159,10 +161,13 @@ impl Observed {
             ("data_lost", 3, Observation::Loses),
         ];
         let one = |(name, columns, observation)| Ok((event(program, name, columns)?, observation));
-        let optional = one(("start_backfill", 1, Observation::Backfills)).ok();
+        let optional = [
+            ("start_backfill", 1, Observation::Backfills),
+            ("leader_unknown", 1, Observation::LeaderUnknown),
+        ];
         all.into_iter()
             .map(one)
-            .chain(optional.map(Ok))
+            .chain(optional.into_iter().map(one).filter(Result::is_ok))
             .collect::<Result<_, RulesMismatch>>()
             .map(Observed)
     }

@@ -31,6 +31,6 @@ pub use mutant as planted;
 #[doc(hidden)]
 pub use rule_engine::Engine;
 #[doc(hidden)]
-pub use server::{Config, Reads, Server, ServerError, check_new, format};
+pub use server::{Config, Reads, Server, ServerError, Timing, check_new, format};
 #[doc(hidden)]
 pub use store::{StoreError, record::BootstrapSettings, record::Founding};

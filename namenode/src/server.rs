@@ -45,6 +45,7 @@ mod restore;
 mod rule_set;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod transfer;
 mod uplink;
 mod writer;
@@ -52,6 +53,7 @@ mod writer;
 pub use bootstrap::{check_new, format};
 pub use config::{Config, QueryOptions, Reads};
 pub use error::ServerError;
+pub use timing::Timing;
 
 use crate::metrics::Metrics;
 use crate::rule_engine::Engine;
@@ -108,7 +110,26 @@ impl Server {
         config: Config,
         queries: QueryOptions,
     ) -> Result<Server, ServerError> {
-        let rule_set = move || RuleSet::own().map(|own| RuleSet { queries, ..own });
+        Server::start_with_timing(io, config, queries, Timing::default()).await
+    }
+
+    /// Like [`Server::start_with_options`], with settings for elections and leases.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_with_timing(
+        io: Io,
+        config: Config,
+        queries: QueryOptions,
+        timing: Timing,
+    ) -> Result<Server, ServerError> {
+        let rule_set = move || {
+            RuleSet::own().map(|own| RuleSet {
+                queries,
+                timing,
+                ..own
+            })
+        };
         Server::start_with(io, config, rule_set).await
     }
 
@@ -145,7 +166,20 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_local(io: Io, config: Config) -> Result<Server, ServerError> {
-        Server::start_local_with(io, config, RuleSet::own()?).await
+        Server::start_local_with_timing(io, config, Timing::default()).await
+    }
+
+    /// Like [`Server::start_local`], with settings for elections and leases.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_local_with_timing(
+        io: Io,
+        config: Config,
+        timing: Timing,
+    ) -> Result<Server, ServerError> {
+        let own = RuleSet::own()?;
+        Server::start_local_with(io, config, RuleSet { timing, ..own }).await
     }
 
     /// Like [`Server::start_local`].

@@ -5,7 +5,7 @@ mod init;
 use crate::errors::usage;
 use crate::host::Signals;
 use crate::log::note;
-use crate::options::{EngineFlag, Reads, parse};
+use crate::options::{EngineFlag, Reads, TimingFlags, parse};
 use crate::output;
 use anyhow::{Context, bail};
 use boomfs_drill::cluster::Plan;
@@ -91,6 +91,8 @@ pub struct Args {
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = Reads::Lease, conflicts_with = "cluster")]
     reads: Reads,
+    #[command(flatten)]
+    timing: TimingFlags,
     /// Has no effect
     #[arg(long, hide = true)]
     engine: Option<EngineFlag>,
@@ -300,6 +302,12 @@ async fn drill(
     course: FaultPlan,
     stop: impl Future<Output = &'static str>,
 ) -> anyhow::Result<Vec<Check>> {
+    let has_own_namenodes = args.cluster.is_none() && args.scenario != Choice::Everything;
+    if !has_own_namenodes && !args.timing.arguments().is_empty() {
+        return Err(crate::errors::usage(
+            "--election-timeout and --read-lease cannot be used with --cluster or `everything`; set them on the NameNodes",
+        ));
+    }
     let scenarios = course.scenarios();
     let settings = Settings {
         plan: Plan {
@@ -356,6 +364,7 @@ async fn drill(
         application
     });
     options.seed = args.seed;
+    options.namenode_args = args.timing.arguments();
     options.max_failover = args.max_failover;
     let report =
         drill::run_with_options(&settings, script, options, Box::new(tell), Box::pin(stop)).await?;

@@ -5,7 +5,9 @@ use crate::host::{self, Owner, Signals};
 use crate::http::{self, metrics};
 use crate::log::note;
 use crate::options::token::Token;
-use crate::options::{self, AuthOptions, ClusterOptions, EngineFlag, QueryFlags, Reads, parse};
+use crate::options::{
+    self, AuthOptions, ClusterOptions, EngineFlag, QueryFlags, Reads, TimingFlags, parse,
+};
 use crate::{connection, credentials, data_dir, errors, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Identity, NodeId};
@@ -13,7 +15,7 @@ use boomfs_io::keyring::CERTIFICATE;
 use boomfs_io::{Io, address};
 use boomfs_namenode::server::partition;
 use boomfs_namenode::store::DataDir;
-use boomfs_namenode::{BootstrapSettings, Config, Server};
+use boomfs_namenode::{BootstrapSettings, Config, Server, Timing};
 use boomfs_wire::role;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -31,6 +33,8 @@ pub struct Args {
     run: Option<Run>,
     #[command(flatten)]
     queries: QueryFlags,
+    #[command(flatten)]
+    timing: TimingFlags,
     #[command(flatten)]
     console: http::Console,
 }
@@ -144,7 +148,10 @@ enum Admin {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(admin), _) => administer(admin).await,
-        (None, Some(run)) => serve(run, args.queries.options(), &args.console).await,
+        (None, Some(run)) => {
+            let timing = args.timing.timing().map_err(errors::usage)?;
+            serve(run, args.queries.options(), timing, &args.console).await
+        }
         (None, None) => Err(errors::usage("--data DIR is required")),
     }
 }
@@ -152,6 +159,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 async fn serve(
     args: Run,
     queries: boomfs_namenode::server::QueryOptions,
+    timing: Timing,
     console: &http::Console,
 ) -> anyhow::Result<()> {
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
@@ -177,7 +185,7 @@ async fn serve(
     }
     data_dir::restrict_to_owner(&config.data, &data_dir::NAMENODE_PRIVATE);
     let own = vec![config.data.join(CERTIFICATE)];
-    let server = Server::start_with_options(io.clone(), config.clone(), queries).await?;
+    let server = Server::start_with_timing(io.clone(), config.clone(), queries, timing).await?;
     let addr = address::advertised(&config.listen, config.advertise.as_deref(), server.addr());
     credentials::spawn_renewal(
         &io,

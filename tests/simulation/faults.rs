@@ -31,6 +31,8 @@ pub enum Fault {
     Heal,
     /// Resets the connections between two nodes.
     Reset(usize, usize),
+    /// Breaks the other NameNodes' connections to a NameNode, and refuses new ones for the given time.
+    Refuse(usize, u64),
     /// Pauses a node for the given time.
     Pause(usize, u64),
     /// Sets a node's maximum sync latency.
@@ -151,6 +153,11 @@ pub fn plan(
     }
     if all_keep && draw.below(2) == 0 {
         let fault = Fault::Rejoin(draw.node(namenodes));
+        let at_ms = draw.below(span_ms);
+        all.push(TimedFault { at_ms, fault });
+    }
+    for _ in 0..draw.below(4) {
+        let fault = Fault::Refuse(draw.node(namenodes), 5 + draw.below(400));
         let at_ms = draw.below(span_ms);
         all.push(TimedFault { at_ms, fault });
     }

@@ -17,7 +17,7 @@ use boomfs_io::trust::{Authority, Keys, Principal};
 use boomfs_namenode::mutant::{Mutant, activate};
 use boomfs_namenode::server::partition;
 use boomfs_namenode::store::DataDir;
-use boomfs_namenode::{Reads, Server};
+use boomfs_namenode::{Reads, Server, Timing};
 use boomfs_wire::role;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -68,6 +68,7 @@ pub struct Group {
     /// A mutant: a NameNode that loses its disk returns under its old identity.
     pub made_again: bool,
     reads: Reads,
+    timing: Timing,
     nodes: Rc<RefCell<Vec<Option<Running>>>>,
     authority: Rc<Authority>,
     /// The certificate ID of each node, which is also the nonce of its data directory.
@@ -96,6 +97,16 @@ impl Group {
         datanodes: usize,
         reads: Reads,
     ) -> Result<Group> {
+        Group::start_with_timing(world, (namenodes, datanodes), reads, Timing::default()).await
+    }
+
+    /// Like [`Group::start_with`], with settings for elections and leases.
+    pub async fn start_with_timing(
+        world: &World,
+        (namenodes, datanodes): (usize, usize),
+        reads: Reads,
+        timing: Timing,
+    ) -> Result<Group> {
         let nodes = (0..namenodes + datanodes).map(|_| None).collect();
         let io = world.node("fate");
         let numbers = (1..).map(|at| at * APART).take(namenodes + datanodes);
@@ -110,6 +121,7 @@ impl Group {
             corruption: Rc::default(),
             made_again: false,
             reads,
+            timing,
             nodes: Rc::new(RefCell::new(nodes)),
             root: None,
             hosts: Rc::default(),
@@ -294,7 +306,7 @@ impl Group {
             let authority = self.authority.to_pem();
             io.write_atomic(&config.data.join(AUTHORITY), authority.as_bytes())
                 .await?;
-            Server::start_local(io, config)
+            Server::start_local_with_timing(io, config, self.timing)
                 .await
                 .map(Running::NameNode)
                 .map_err(anyhow::Error::from)
@@ -465,6 +477,15 @@ impl Group {
         }
     }
 
+    fn refuse(&self, at: usize, on: bool) {
+        for other in (0..self.namenodes).filter(|other| *other != at) {
+            self.world.refuse(&self.host(other), &self.host(at), on);
+            if on {
+                self.world.reset(&self.host(other), &self.host(at));
+            }
+        }
+    }
+
     fn heal_all(&self) {
         let all = self.all_hosts();
         for a in &all {
@@ -525,6 +546,10 @@ impl Group {
             }
             Fault::Heal => self.heal_all(),
             Fault::Reset(a, b) => world.reset(&self.host(a), &self.host(b)),
+            Fault::Refuse(at, ms) => {
+                self.refuse(at, true);
+                self.later(ms, async move |group| group.refuse(at, false));
+            }
             Fault::Pause(at, ms) => {
                 world.pause(&self.host(at), true);
                 self.later(ms, async move |group| {

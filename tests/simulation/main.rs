@@ -19,6 +19,7 @@ mod full_disks;
 mod fuzz;
 mod gateways;
 mod group;
+mod hints;
 mod locks;
 mod malicious_peer;
 mod members;

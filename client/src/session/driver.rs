@@ -112,7 +112,7 @@ impl<H: Hooks> Session<H> {
 
     async fn stay_connected(self: &Arc<Self>) {
         let mut backoff = Backoff::new();
-        let mut next = None;
+        let (mut next, mut ballot) = (None, 0);
         loop {
             let found = match next.take() {
                 Some(connection) => Ok(Found::Leader(Box::new(connection))),
@@ -128,6 +128,10 @@ impl<H: Hooks> Session<H> {
                 }
             };
             self.accept(&connection);
+            // Broken connections to an earlier leader say nothing about this one.
+            if std::mem::replace(&mut ballot, connection.ballot) != connection.ballot {
+                backoff = Backoff::new();
+            }
             let addr = connection.addr.clone();
             let since_ns = self.io.mono_ns();
             let end = self.serve(connection).await;

@@ -14,6 +14,8 @@ pub(super) struct Net {
     pub(super) latency_ms: (u64, u64),
     /// Partitioned (sender, receiver) pairs.
     pub(super) partitions: BTreeSet<(String, String)>,
+    /// (caller, callee) pairs whose new connections are refused.
+    pub(super) refusals: BTreeSet<(String, String)>,
     pub(super) listeners: BTreeMap<(Arc<str>, u16), Listening>,
     pub(super) conns: BTreeMap<u64, Conn>,
     pub(super) next_id: u64,
@@ -24,6 +26,7 @@ impl Default for Net {
         Net {
             latency_ms: (0, 2),
             partitions: BTreeSet::new(),
+            refusals: BTreeSet::new(),
             listeners: BTreeMap::new(),
             conns: BTreeMap::new(),
             next_id: 1,

@@ -120,7 +120,10 @@ impl Node {
     fn call(&self, state: &mut State, to: &Arc<str>, port: u16) -> (Option<SimStream>, Vec<Waker>) {
         let key = (to.clone(), port);
         let listening = state.net.listeners.get(&key);
-        if listening.is_none_or(|l| l.backlog.len() >= BACKLOG) {
+        let pair = (self.name.to_string(), to.to_string());
+        if state.net.refusals.contains(&pair)
+            || listening.is_none_or(|l| l.backlog.len() >= BACKLOG)
+        {
             state.note(&self.name, format_args!("connect {to}:{port} refused"));
             return (None, Vec::new());
         }

@@ -180,6 +180,19 @@ impl World {
         self.wake(wakers);
     }
 
+    /// Starts or stops refusing one node's new connections to another, as a firewall that rejects them does.
+    pub fn refuse(&self, from: &str, to: &str, on: bool) {
+        let (mut state, pair) = (self.0.lock(), (from.to_owned(), to.to_owned()));
+        let has_changed = match on {
+            true => state.net.refusals.insert(pair),
+            false => state.net.refusals.remove(&pair),
+        };
+        if has_changed {
+            let what = if on { "refused" } else { "accepted" };
+            state.note(from, format_args!("is {what} by {to}"));
+        }
+    }
+
     /// Pauses a node, like SIGSTOP, or resumes it.
     pub fn pause(&self, name: &str, on: bool) {
         let wakers = {

@@ -98,10 +98,11 @@ pub async fn boot(
         events: rules.peer_events.all().to_vec(),
     };
     let release = rules.levels.release(rule_set.hash);
-    let (peers, inbox) = (
-        Arc::new(Peers::new(io.clone(), me, metrics.clone())),
-        Inbox::new(),
-    );
+    let timing = rule_set.timing.input(&rules.program);
+    let inbox = Inbox::new();
+    let hints = crate::codec::event(&rules.program, "peer_down", 1).ok();
+    let hints = hints.map(|event| (inbox.clone(), event));
+    let peers = Arc::new(Peers::new(io.clone(), me, metrics.clone()).with_hints(hints));
     let outbox = Arc::new(Outbox::new(
         metrics.clone(),
         peers.clone(),
@@ -168,7 +169,7 @@ pub async fn boot(
     }
     engine.note_applied();
     context.peers.call(&config.join);
-    let mut first = Vec::from_iter(in_partition);
+    let mut first = Vec::from_iter(in_partition.into_iter().chain(timing));
     first.push((
         inputs.be,
         input::be(identity.nonce, identity.founding.is_some()),

@@ -4,16 +4,21 @@
 //!
 //! A connection that stalls for half a second is reopened; otherwise TCP's exponential backoff would delay elections
 //! after a partition heals.
+//!
+//! A refused connection is reported to the rules, as a hint that the peer has exited (`rules/paxos/pre_vote.olg`).
 
-use super::inbox::{self, Rows};
-use crate::codec::errno;
+use super::inbox::{self, Inbox, Rows};
+use crate::codec::{errno, input};
 use crate::metrics::Metrics;
 use crate::store::record::supported_level;
 use boomfs_io::{Io, OutputBuffer, Stream};
 use boomfs_wire::frame::{encode_message, read_message, write_message};
 use boomfs_wire::{Blob, ClusterId, FromNameNode, Peer, PeerEvent, PeerRow, ToNameNode, role};
+use overlog::ir::RelId;
+use overlog::{Row, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -28,6 +33,10 @@ const SEND_DEADLINE: Duration = Duration::from_secs(5);
 const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
+/// After a link has closed, the delay between attempts until the peer's read lease is certainly over, and that time.
+const PROBING: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(300));
+/// A link that closes sooner is not probed, so that a peer which keeps closing it causes no flood of handshakes.
+const STABLE_LINK: Duration = Duration::from_millis(100);
 /// Interval at which a persistent connection error is logged again.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum bytes queued for one peer.
@@ -73,6 +82,8 @@ struct Queue {
     /// Present while the link is connected. It is locked before `waiting`.
     output: Mutex<Option<OutputBuffer>>,
     work: Notify,
+    /// The peer has connected, which ends the delay before the next attempt.
+    heard: Notify,
     /// The peer's address.
     host: Mutex<String>,
     /// Whether to reconnect automatically instead of on the next send.
@@ -167,7 +178,11 @@ pub struct Peers {
     heard: Mutex<BTreeMap<u64, String>>,
     /// Links that only announce this NameNode's address.
     calls: Mutex<Vec<Link>>,
+    hints: Hints,
 }
+
+/// Where refused connections are reported, and their event.
+type Hints = Option<(Arc<Inbox>, RelId)>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -183,7 +198,12 @@ impl Peers {
             links: Mutex::default(),
             heard: Mutex::default(),
             calls: Mutex::default(),
+            hints: None,
         }
+    }
+
+    pub fn with_hints(self, hints: Hints) -> Peers {
+        Peers { hints, ..self }
     }
 
     /// This NameNode's identity.
@@ -226,7 +246,10 @@ impl Peers {
         drop(heard);
         let mut links = lock(&self.links);
         match links.get(&nonce) {
-            Some(link) if link.is_up() => host.clone_into(&mut link.queue.host()),
+            Some(link) if link.is_up() => {
+                host.clone_into(&mut link.queue.host());
+                link.queue.heard.notify_waiters();
+            }
             other => {
                 let kept = other.is_some_and(|link| link.queue.kept.load(Ordering::Relaxed));
                 links.insert(nonce, self.link(nonce, host.to_owned(), kept));
@@ -291,6 +314,7 @@ impl Peers {
             nonce,
             queue.clone(),
             self.metrics.clone(),
+            self.hints.clone(),
         );
         Link {
             queue,
@@ -303,8 +327,16 @@ impl Peers {
 const MAX_ADDRESSES: usize = 64;
 
 /// Runs a link, reconnecting while it is `kept`.
-async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<Metrics>) {
-    let mut pause = BACKOFF.0;
+async fn run(
+    io: Io,
+    me: LocalNode,
+    nonce: u64,
+    queue: Arc<Queue>,
+    metrics: Arc<Metrics>,
+    hints: Hints,
+) {
+    let now = || Duration::from_nanos(io.mono_ns());
+    let (mut pause, mut probes_until) = (BACKOFF.0, Duration::ZERO);
     let mut told: BTreeMap<Closed, u64> = BTreeMap::new();
     loop {
         let host = queue.host().clone();
@@ -313,7 +345,11 @@ async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<
                 tracing::info!("NameNode at {host}: connected");
                 pause = BACKOFF.0;
                 told.clear();
+                let opened = now();
                 let why = send_queued(&io, &queue, stream).await;
+                if now() >= opened + STABLE_LINK {
+                    probes_until = now() + PROBING.1;
+                }
                 tracing::info!("NameNode at {host}: {why}");
                 if nonce == 0 {
                     // The handshake has delivered this NameNode's address.
@@ -321,6 +357,10 @@ async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<
                 }
             }
             Err(why) => {
+                if let (Closed::Down(_), Some((inbox, event))) = (&why, &hints) {
+                    let peer = Value::addr(input::peer_addr(nonce));
+                    inbox.push(vec![(*event, Row::new(&[peer]))]);
+                }
                 // Log each distinct error immediately, then at intervals.
                 let now_ns = io.mono_ns();
                 let before = told.get(&why).map(|at| now_ns.saturating_sub(*at));
@@ -331,7 +371,9 @@ async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<
                         Closed::Refused(_) | Closed::Incompatible(_) => {
                             tracing::warn!("NameNode at {host}: {why}; retrying");
                         }
-                        Closed::Silent(_) => tracing::info!("NameNode at {host}: {why}"),
+                        Closed::Down(_) | Closed::Silent(_) => {
+                            tracing::info!("NameNode at {host}: {why}")
+                        }
                     }
                     told.insert(why, now_ns);
                 }
@@ -342,8 +384,12 @@ async fn run(io: Io, me: LocalNode, nonce: u64, queue: Arc<Queue>, metrics: Arc<
         if !queue.kept.load(Ordering::Relaxed) {
             return;
         }
-        let jitter = io.random_u64() % 8;
-        io.sleep(pause + Duration::from_millis(jitter)).await;
+        if now() < probes_until {
+            io.sleep(PROBING.0).await;
+            continue;
+        }
+        let jitter = Duration::from_millis(io.random_u64() % 8);
+        let _ = io.timeout(pause + jitter, queue.heard.notified()).await;
         pause = (pause * 2).min(BACKOFF.1);
     }
 }
@@ -357,6 +403,9 @@ pub enum Closed {
     /// The peer cannot work with this release.
     #[error("refused: {0}")]
     Incompatible(String),
+    /// Nothing listens at its address.
+    #[error("{0}")]
+    Down(String),
     /// The peer is unreachable or does not speak the NameNode protocol.
     #[error("{0}")]
     Silent(String),
@@ -368,7 +417,10 @@ pub async fn open(io: &Io, me: &LocalNode, nonce: u64, host: &str) -> Result<Str
     let mut stream = io
         .connect(host, role::NAMENODE, CONNECT_DEADLINE)
         .await
-        .map_err(|e| silent(&e))?;
+        .map_err(|e| match e.kind() {
+            ErrorKind::ConnectionRefused => Closed::Down(e.to_string()),
+            _ => silent(&e),
+        })?;
     let handshake = async {
         write_message(&mut stream, &me.hello(nonce), &[]).await?;
         read_message::<FromNameNode, _>(&mut stream).await
@@ -462,8 +514,6 @@ fn encode(rows: &Rows) -> Result<Vec<u8>, String> {
 )]
 mod tests {
     use super::*;
-    use overlog::ir::RelId;
-    use overlog::{Row, Value};
 
     /// As [`Stream::end_when_stuck`] promises, and sooner than a message may take.
     #[tokio::test]

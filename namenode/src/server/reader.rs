@@ -42,6 +42,9 @@ pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 /// The time allowed for the rules to complete a handshake, which may wait for a slow disk.
 const WELCOME_DEADLINE: Duration = Duration::from_secs(60);
 
+/// How long a handshake waits for a NameNode to learn of a leader.
+const ELECTION_WAIT: Duration = Duration::from_millis(100);
+
 /// Clients renew every 3 s and DataNodes send a heartbeat every second.
 const IDLE_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -232,7 +235,7 @@ impl Reader {
                     }));
                     return Ok(());
                 }
-                self.need_leader()?;
+                self.need_leader().await?;
                 let badge = Principal { part, number };
                 let newcomer = hello::Enrollment {
                     shown: self.met.badge(),
@@ -259,7 +262,7 @@ impl Reader {
                 nonce,
                 name,
             } => {
-                self.need_leader()?;
+                self.need_leader().await?;
                 let session = session.map_or(0, |s| s.0);
                 let arrival = self.arrival();
                 let badge = self.met.badge().map_or(0, |badge| badge.number);
@@ -291,7 +294,7 @@ impl Reader {
             Peer::Observer { stale } => {
                 self.stale = stale;
                 if !stale {
-                    self.need_leader()?;
+                    self.need_leader().await?;
                 }
                 // A joining NameNode only needs the cluster ID.
                 match self.met.badge().filter(|who| who.part != role::NAMENODE) {
@@ -361,8 +364,12 @@ impl Reader {
         }
     }
 
-    /// Fails unless this NameNode is the leader.
-    fn need_leader(&self) -> Result<(), Disconnect> {
+    /// Fails unless this NameNode is the leader. During an election, waits for its outcome, which a client that polls
+    /// would learn later.
+    async fn need_leader(&mut self) -> Result<(), Disconnect> {
+        let mut role = self.context.role.subscribe();
+        let decided = role.wait_for(|role| *role != Role::Follows(None));
+        let _ = self.context.io.timeout(ELECTION_WAIT, decided).await;
         // Marked first, so that a concurrent step-down closes the connection.
         self.conn.set_needs_leader();
         match self.context.role.get() {

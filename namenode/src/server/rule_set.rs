@@ -2,6 +2,7 @@
 
 use super::config::QueryOptions;
 use super::error::ServerError;
+use super::timing::Timing;
 use crate::codec::operations::Operations;
 use crate::rules;
 use overlog::ir::Program;
@@ -15,6 +16,7 @@ pub(crate) struct RuleSet {
     /// Hash of the rule text.
     pub(super) hash: u64,
     pub(super) queries: QueryOptions,
+    pub(super) timing: Timing,
 }
 
 /// FNV-1a, 64 bits.
@@ -29,6 +31,7 @@ impl RuleSet {
             planned: rules::planned(program).map_err(|e| ServerError::Rules(e.to_string()))?,
             hash: hash(text),
             queries: QueryOptions::default(),
+            timing: Timing::default(),
         })
     }
 

@@ -229,7 +229,7 @@ fn unordered_votes_and_promises_in_one_tick_are_detected() {
         matches!(tried, Ok(Err(_)))
     };
     // Start with a case that is known to kill the mutant.
-    let first = std::iter::once(275).chain(0..2_000).find(noticed);
+    let first = std::iter::once(32).chain(0..2_000).find(noticed);
     println!("{first:?}");
     assert!(first.is_some());
 }

@@ -4,6 +4,7 @@
 //! Every step checks that no slot has two values, that at most one leader holds a lease, that this leader has applied
 //! all acknowledged slots, and that promises and votes are durable before they are sent.
 
+mod failover;
 mod message_batches;
 mod mutants;
 mod paxos_checks;
@@ -127,6 +128,11 @@ struct Peer {
     beaten: i64,
     governs: bool,
     leased_until: i64,
+    confirmed_at: i64,
+    /// The columns of `timing_configured`.
+    timing: [i64; 2],
+    /// The terms of the heartbeats that were sent to it, by ballot and send time.
+    terms: BTreeMap<Vec<Value>, Row>,
     /// The node is starting from another node's checkpoint.
     takes_over: bool,
     /// The promised ballot, which may not be durable yet.
@@ -189,6 +195,9 @@ impl Net {
             beaten: 0,
             governs: false,
             leased_until: 0,
+            confirmed_at: 0,
+            timing: [250 * MS, [0, 0, 60 * MS, 200 * MS][rng.below(4)]],
+            terms: BTreeMap::new(),
             takes_over: false,
             promised: Vec::new(),
             paused_until: 0,
@@ -221,6 +230,7 @@ impl Net {
         options.observe = [
             "chosen",
             "lease_expiry",
+            "leadership_confirmed",
             "checkpoint_needed",
             "becomes_leader",
             "steps_down",
@@ -270,6 +280,8 @@ impl Net {
             let value = votes[&slot].as_list().unwrap()[1].clone();
             self.apply(at, slot, value);
         }
+        let timing = self.peers[at].timing.map(Value::Int);
+        self.tell(at, "timing_configured", &timing);
         self.tell(at, "node_identity", &[addr(at), Value::Bool(false)]);
     }
 
@@ -287,7 +299,8 @@ impl Net {
         self.give(at, vec![(self.rel(event), Row::new(row))]);
     }
 
-    fn give(&mut self, at: usize, rows: Vec<(RelId, Row)>) {
+    fn give(&mut self, at: usize, mut rows: Vec<(RelId, Row)>) {
+        rows.extend(self.terms_of(at, &rows));
         self.now += MS / 10;
         let mono_ns = self.clock(at);
         let Some(node) = &mut self.peers[at].node else {
@@ -300,6 +313,17 @@ impl Net {
         let out = node.run(rows, time).unwrap();
         self.take(at, out);
         self.check(at);
+    }
+
+    /// As in the server, the terms arrive together with their heartbeat.
+    fn terms_of(&self, at: usize, rows: &[(RelId, Row)]) -> Vec<(RelId, Row)> {
+        let heartbeats = rows
+            .iter()
+            .filter(|(rel, _)| *rel == self.rel("leader_heartbeat"));
+        let terms = heartbeats.filter_map(|(_, row)| self.peers[at].terms.get(&row.values()[2..4]));
+        terms
+            .map(|row| (self.rel("lease_terms"), row.clone()))
+            .collect()
     }
 
     fn apply(&mut self, at: usize, slot: i64, value: Value) {
@@ -349,6 +373,7 @@ impl Net {
                 "becomes_leader" => self.peers[at].governs = true,
                 "steps_down" => self.peers[at].governs = false,
                 "lease_expiry" => self.peers[at].leased_until = int(&values[1]),
+                "leadership_confirmed" => self.peers[at].confirmed_at = int(&values[1]),
                 _ => behind = Some(values[0].clone()),
             }
         }
@@ -368,6 +393,14 @@ impl Net {
             let to = to.unwrap_or(at);
             self.check_durable(at, &message);
             let link = self.links.get(&(at, to)).copied();
+            if message.rel == self.rel("lease_terms") {
+                // A heartbeat without terms is that of an earlier release.
+                if link != Some(Link::Lossy) || self.delays.one_in(2) {
+                    let heartbeat = message.row.values()[1..3].to_vec();
+                    self.peers[to].terms.insert(heartbeat, message.row);
+                }
+                continue;
+            }
             let Some(delay) = timed_faults::delay(link, &mut self.delays) else {
                 continue;
             };
@@ -584,6 +617,9 @@ impl Net {
             "election_timeout",
             "last_leader",
             "leased",
+            "read_lease",
+            "grant_floor",
+            "pre_voted",
             "accepted",
         ];
         let mut text = String::new();
@@ -601,8 +637,9 @@ impl Net {
     }
 
     fn leader(&self) -> Option<usize> {
-        let leads =
-            |at: &usize| self.peers[*at].governs && self.peers[*at].leased_until > self.clock(*at);
+        let leads = |at: &usize| {
+            self.peers[*at].governs && self.peers[*at].confirmed_at + 200 * MS > self.clock(*at)
+        };
         (0..self.peers.len()).find(leads)
     }
 }

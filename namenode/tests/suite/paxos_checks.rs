@@ -11,7 +11,7 @@ fn ballot(value: &Value) -> Vec<i64> {
 
 impl Net {
     /// The one row of a table.
-    fn row(&mut self, at: usize, table: &str) -> Option<Vec<Value>> {
+    pub fn row(&mut self, at: usize, table: &str) -> Option<Vec<Value>> {
         let rel = self.rel(table);
         let rows = self.peers[at].node.as_mut()?.rows(rel).unwrap();
         rows.first().map(Row::values)
@@ -29,7 +29,9 @@ impl Net {
             else {
                 return true;
             };
-            let until = net.true_time(other, int(&granted[1]));
+            // A hint could arrive at any time.
+            let floor = int(&net.row(other, "grant_floor").unwrap()[0]);
+            let until = net.true_time(other, floor.min(int(&granted[1])));
             until >= ends && ballot(&promised[0]) <= leader
         };
         let others = (0..self.peers.len()).filter(|other| *other != at);

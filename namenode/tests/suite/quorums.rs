@@ -33,6 +33,7 @@ impl Probe {
             now: 1_000 * MS,
         };
         probe.node.start(true, probe.time()).unwrap();
+        probe.tell("timing_configured", &[250 * MS, 200 * MS].map(Value::Int));
         probe.tell("node_identity", &[addr(0), Value::Bool(bootstrap)]);
         probe
     }

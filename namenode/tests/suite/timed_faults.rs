@@ -1,7 +1,7 @@
 //! Timed fault schedules for the Paxos rules. Timers fire when due, messages have latency, nodes crash, pause and
 //! restart, and links fail and heal.
 
-use super::{Link, MS, Net, Rng, of_case, program, seed};
+use super::{Link, MS, Net, Rng, addr, of_case, program, seed};
 use crate::lockstep::Plans;
 
 /// The delivery time of messages on a held link.
@@ -41,6 +41,8 @@ pub struct FaultRates {
     propose: usize,
     /// A node takes a checkpoint.
     checkpoint: usize,
+    /// A node is told that a peer is down: one that is, and any.
+    hints: [usize; 2],
 }
 
 impl FaultRates {
@@ -57,6 +59,7 @@ impl FaultRates {
             paused: 600,
             propose: one(&[4, 20]),
             checkpoint: one(&[200, 3_000, 50_000]),
+            hints: [one(&[5, 50_000]), one(&[5, 100, 50_000])],
         }
     }
 
@@ -74,6 +77,7 @@ impl FaultRates {
             paused,
             propose: NEVER,
             checkpoint: NEVER,
+            hints: [NEVER; 2],
         }
     }
 
@@ -123,6 +127,11 @@ impl FaultRates {
         }
         if rng.one_in(self.checkpoint) {
             net.checkpoint(at);
+        }
+        let other = rng.below(net.peers.len());
+        let is_down = net.peers[other].node.is_none();
+        if other != at && (is_down && rng.one_in(self.hints[0]) || rng.one_in(self.hints[1])) {
+            net.tell(at, "peer_down", &[addr(other)]);
         }
     }
 }

@@ -34,6 +34,13 @@ impl Engine {
             },
             (Observation::Confirmed, [_, Value::Int(at)]) => {
                 self.leadership.confirmed_ns = self.leadership.confirmed_ns.max(*at);
+                // The lease was renewed in the same run.
+                self.held = false;
+            }
+            (Observation::LeaderUnknown, _) => {
+                if self.leadership.ballot.is_none() {
+                    self.context.role.set(Role::Follows(None));
+                }
             }
             (Observation::Backfills, _) => self.is_backfilling = true,
             (Observation::Room, [Value::Int(room)]) => self.leadership.room = *room,

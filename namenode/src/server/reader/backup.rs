@@ -26,7 +26,7 @@ impl Reader {
             audit.log_backup(&self.from, self.met.badge(), key, &allowed, now_ns);
         }
         allowed.map_err(Disconnect::Refused)?;
-        self.need_leader()?;
+        self.need_leader().await?;
         let (request, source) = oneshot::channel();
         self.queue(Payload::Backup(Request(request))).await?;
         self.submit_burst().await?;
