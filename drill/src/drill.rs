@@ -382,9 +382,11 @@ async fn drive(
     report.seed = Some(seed);
     report.max_failover_ms = options.max_failover.map(|limit| limit.as_secs_f64() * 1e3);
     report.digests = compared;
-    report.leaders = terms
+    let (terms, steps) = terms
         .await
         .context("the leader probe terminated unexpectedly")?;
+    report.leaders = terms;
+    report.explain_failovers(&steps);
     match script {
         Script::FaultPlan => {}
         Script::Lineage(_) => report.scenario = LINEAGE.to_owned(),

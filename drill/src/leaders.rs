@@ -1,5 +1,6 @@
-//! Records which NameNode leads, for the timeline of a report.
+//! Records which NameNode leads and how it was elected, for the report.
 
+use crate::elections::{self, Step};
 use crate::identify;
 use crate::report::Term;
 use crate::workload::Shared;
@@ -11,7 +12,13 @@ use std::time::Duration;
 const PROBE: Duration = Duration::from_millis(200);
 
 /// Probes the NameNodes until the workload stops. Asks only the last leader for as long as that one leads.
-pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> Vec<Term> {
+pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<Step>) {
+    let start_ns = shared.io.now_ns() - shared.now().cast_signed();
+    let (mut steps, mut explained) = (Vec::new(), 0);
+    let fetch = async |term: Option<&Term>| {
+        let namenode = term?.namenode;
+        elections::fetch(&shared.io, addrs.get(namenode - 1)?, namenode, start_ns).await
+    };
     let (mut terms, mut at, mut continues) = (Vec::<Term>::new(), 0, false);
     while !shared.stop.load(Ordering::Relaxed) {
         let addr = addrs.get(at).map_or("", String::as_str);
@@ -28,8 +35,20 @@ pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> Vec<Term> {
             }),
             _ => at = (at + 1) % addrs.len().max(1),
         }
+        // Not at a term's first probe, when the query could delay the clients' reconnection.
+        if leads
+            && continues
+            && explained < terms.len()
+            && let Some(more) = fetch(terms.last()).await
+        {
+            explained = terms.len();
+            steps.extend(more);
+        }
         continues = leads;
         shared.io.sleep(if leads { PROBE } else { PROBE / 4 }).await;
     }
-    terms
+    if explained < terms.len() {
+        steps.extend(fetch(terms.last()).await.unwrap_or_default());
+    }
+    (terms, steps)
 }

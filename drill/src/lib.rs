@@ -20,6 +20,7 @@ pub mod digests;
 mod disk;
 #[doc(hidden)]
 pub mod drill;
+mod elections;
 mod engines;
 #[doc(hidden)]
 pub mod everything;
@@ -31,6 +32,7 @@ pub mod hdfs;
 pub mod history;
 #[doc(hidden)]
 pub mod hosts;
+mod html;
 mod identify;
 #[doc(hidden)]
 pub mod junit;

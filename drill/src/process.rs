@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long to wait for remaining output after the process exits.
 const LAST_LINES: Duration = Duration::from_secs(1);
@@ -173,6 +173,11 @@ impl Process {
         // A wrapper exits only after its child.
         if self.child.try_wait()?.is_none() && self.signal(Signal::KILL).is_err() {
             self.child.kill()?;
+        }
+        // A failover can be shorter than the polling interval of `wait`.
+        let sent = Instant::now();
+        while self.child.try_wait()?.is_none() && sent.elapsed() < Duration::from_secs(1) {
+            std::thread::sleep(Duration::from_millis(1));
         }
         self.wait(Duration::from_secs(30)).map(|_| ())
     }

@@ -4,14 +4,15 @@ pub use Distribution as Spread;
 
 use crate::application::{ApplicationReport, CommandReport};
 use crate::digests::Comparison;
+use crate::elections::{Failover, PHASES, Step};
 use crate::history::Operation;
+use crate::html::{self, HEAD, put};
 use crate::junit::{Check, Outcome, escape};
 use crate::model::{Answer, Op};
 use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
 use crate::settings::Settings;
 use crate::workload::Shared;
 use serde::{Deserialize, Serialize};
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 /// Acknowledgments this soon after a fault may come from the old leader.
@@ -136,6 +137,12 @@ pub struct Report {
     pub max_failover_ms: Option<f64>,
     #[serde(default)]
     pub(crate) application: Option<ApplicationReport>,
+    /// The phases of the failovers whose election is known.
+    #[serde(default)]
+    failovers: Vec<Failover>,
+    /// The start and duration of every failover.
+    #[serde(skip)]
+    outages_ns: Vec<(u64, Option<u64>)>,
     #[serde(skip)]
     dots: Vec<Dot>,
 }
@@ -210,8 +217,30 @@ impl Report {
             seed: None,
             max_failover_ms: None,
             application: None,
+            failovers: Vec::new(),
+            outages_ns: failovers,
             dots,
         }
+    }
+
+    pub(crate) fn explain_failovers(&mut self, steps: &[Step]) {
+        let explain = |(from_ns, took_ns): &(u64, Option<u64>)| {
+            Failover::explain(steps, *from_ns, (*took_ns)?)
+        };
+        self.failovers = self.outages_ns.iter().filter_map(explain).collect();
+    }
+
+    /// The median of each phase.
+    fn phases(&self) -> String {
+        let median = |(at, name): (usize, &str)| {
+            let times = self
+                .failovers
+                .iter()
+                .filter_map(|one| one.phases_ms().get(at).copied());
+            let all = Distribution::of(times.map(|ms| (ms * 1e6) as u64).collect());
+            format!("{name} {:.0} ms", all.median_ms)
+        };
+        Vec::from_iter(PHASES.into_iter().enumerate().map(median)).join(", ")
     }
 
     /// Whether the drill passed.
@@ -343,6 +372,9 @@ impl Report {
                 self.never_recovered
             );
         }
+        if !self.failovers.is_empty() {
+            text += &format!("median phases: {}\n", self.phases());
+        }
         if let Some(application) = &self.application {
             text += &format!(
                 "executions of the run command: {}\n",
@@ -393,6 +425,8 @@ impl Report {
             ),
         );
         self.picture(&mut page);
+        let unexplained = self.failover.count.saturating_sub(self.failovers.len());
+        html::failovers(&mut page, &self.failovers, unexplained);
         page += "<h2>Faults</h2><table><tr><th>Start (s)<th>End (s)<th>Fault</tr>";
         for fault in &self.faults {
             put(
@@ -520,20 +554,6 @@ const LANE: f64 = 16.0;
 /// The approximate limit on plotted operations.
 const MAX_DOTS: usize = 40_000;
 
-fn put(page: &mut String, what: std::fmt::Arguments<'_>) {
-    // Writing to a String cannot fail.
-    let _ = page.write_fmt(what);
-}
-
-const HEAD: &str =
-    "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>boomfs drill</title><style>
-body{font:15px/1.5 system-ui,sans-serif;margin:2em;max-width:80em}
-pre{background:#f4f4f4;padding:1em;white-space:pre-wrap}
-table{border-collapse:collapse}td,th{padding:.2em .8em;text-align:left;border-bottom:1px solid #ddd}
-.scroll{overflow-x:auto}svg{background:#fff}line{stroke:#e4e4e4}text{font-size:10px;fill:#777}
-.fault{fill:#d9534f;opacity:.2}.leader{fill:#3c8d4f}.write{fill:#1f4e79}.read{fill:#8fb8de}.lost{fill:#d9534f}
-</style>";
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -577,6 +597,17 @@ mod tests {
             seed: None,
             max_failover_ms: None,
             application: None,
+            failovers: vec![Failover {
+                from_ns: 1_000_000_000,
+                namenode: 2,
+                reason: "<silence>".to_owned(),
+                refused_ms: None,
+                detection_ms: 300.0,
+                election_ms: 50.0,
+                catch_up_ms: 30.0,
+                reconnection_ms: 20.0,
+            }],
+            outages_ns: Vec::new(),
             scenario: Scenario::KillLeader.name().to_owned(),
             namenodes: 3,
             datanodes: 0,
@@ -625,6 +656,10 @@ mod tests {
             "LOST: a file: gone",
             "Result: failed",
             "median 400 ms",
+            "detection 300 ms, election 50 ms, catch-up 30 ms, reconnection 20 ms",
+            "<td>300.0<td>50.0<td>30.0<td>20.0<td>400.0",
+            "class=\"detection\" style=\"width:75.00%\"",
+            "&lt;silence&gt;",
         ] {
             assert!(page.contains(part), "{part} is missing in {page}");
         }

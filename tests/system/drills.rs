@@ -71,6 +71,58 @@ fn postgresql_survives_failovers() -> Result<()> {
 }
 
 #[test]
+fn a_report_explains_each_failover() -> Result<()> {
+    let env = test_env()?;
+    for (scenario, reason) in [
+        (
+            "kill-leader --election-timeout 5s --read-lease 30ms",
+            "the leader refused connections",
+        ),
+        ("stop-leader", "the leader handed over"),
+        ("pause-leader", "no heartbeat within the election timeout"),
+    ] {
+        let name = scenario.split(' ').next().context("no name")?;
+        let (text, report) = drill(
+            &env,
+            name,
+            &format!("{scenario} --rounds 1 --datanodes 0"),
+            0,
+        )?;
+        assert!(text.contains("median phases: detection"), "{text}");
+        let failover = &report["failovers"][0];
+        assert_eq!(failover["reason"], reason, "{report}");
+        let phases = ["detection", "election", "catch_up", "reconnection"];
+        let sum: Option<f64> = phases
+            .iter()
+            .map(|phase| failover[format!("{phase}_ms")].as_f64())
+            .sum();
+        let total = report["failover"]["most_ms"].as_f64();
+        let difference = sum.zip(total).map(|(sum, total)| (sum - total).abs());
+        assert!(difference.is_some_and(|ms| ms < 0.01), "{report}");
+        assert!(fs::read_to_string(env.path(&format!("{name}.html")))?.contains(reason));
+    }
+    Ok(())
+}
+
+#[test]
+fn unsafe_timing_is_refused_with_the_reason() -> Result<()> {
+    let env = test_env()?;
+    for (flag, reason) in [
+        ("--read-lease=201ms", "would allow stale reads"),
+        ("--election-timeout=100ms", "would depose a working leader"),
+    ] {
+        for command in ["namenode --data nn", "drill calm"] {
+            let ran = env.script(&format!("\"$BOOMFS\" {command} {flag}"))?;
+            ensure!(
+                ran.code == Some(2) && ran.stderr.contains(reason),
+                "{ran:?}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn failed_commands_are_shown_among_the_faults() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
