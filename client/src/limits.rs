@@ -25,6 +25,12 @@ pub const RELAY_AFTER: Duration = Duration::from_secs(1);
 pub const DIRECT_RETRY: Duration = Duration::from_secs(30);
 /// After this much silence the connection is dropped.
 pub const SILENCE_LIMIT: Duration = Duration::from_secs(8);
+/// The leader answers a query itself if the follower to which it has referred it takes longer to connect.
+pub const REFERRAL_CONNECT: Duration = Duration::from_secs(1);
+/// It also does if that follower is silent for this long before the first page.
+pub const REFERRAL_SILENCE: Duration = Duration::from_secs(2);
+/// The client then accepts no referrals for this long.
+pub const REFERRAL_PAUSE: Duration = Duration::from_secs(30);
 /// Minimum interval between warnings about a NameNode of another cluster.
 pub const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// If a connection lasted this long, the client reconnects without backoff.

@@ -13,6 +13,7 @@ pub mod hooks;
 pub mod layer;
 mod liveness;
 mod reclaim;
+pub mod referral;
 mod relay;
 mod renewals;
 mod sender;

@@ -33,6 +33,7 @@ mod partitions;
 mod paths;
 mod publishing;
 mod queries;
+mod referrals;
 mod rollback;
 mod seeds;
 mod shortage;

@@ -158,6 +158,7 @@ impl Fake {
             ToNameNode::Bringing { .. }
             | ToNameNode::Flushed { .. }
             | ToNameNode::Release { .. }
+            | ToNameNode::AllowReferral { .. }
             | ToNameNode::WatchNameNodes => return Some(Vec::new()),
             ToNameNode::Renew { open, number, ends } => {
                 let known = state.sessions.entry(*session).or_default();

@@ -6,12 +6,14 @@ use crate::metadata::cache::Cache;
 use crate::metadata::layer::Metadata;
 use crate::retry::Deadline;
 use crate::session::layer::Request;
+use crate::session::referral::{self, Answer};
 use crate::session::state::State;
 use crate::session::streams::Next;
 use boomfs_io::{Boxed, Io};
-use boomfs_wire::{QueryPage, QueryRequest};
+use boomfs_wire::{QueryMode, QueryPage, QueryRequest};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Receives the warnings about a query, such as rows that a failed expression left out. One may have several lines.
 pub type WarningHandler = Arc<dyn Fn(String) + Send + Sync>;
@@ -23,6 +25,8 @@ pub struct QueryStream {
     io: Io,
     timeout: Duration,
     warn: WarningHandler,
+    /// Present while a follower answers.
+    referred: Option<mpsc::Receiver<Answer>>,
 }
 
 impl Metadata {
@@ -30,7 +34,8 @@ impl Metadata {
         Box::pin(async move {
             let (subject, deadline) = (|| Subject::bare("query"), self.deadline());
             let is_subscription = request.mode.is_subscription();
-            let enqueue = |state: &mut State<Cache>| state.query(request);
+            let may_refer = request.mode == QueryMode::Rows && self.session.accepts_referrals();
+            let enqueue = |state: &mut State<Cache>| state.query(request, may_refer);
             let started = self.session.start_request(subject, deadline, enqueue);
             Ok(QueryStream {
                 request: started.await?,
@@ -38,6 +43,7 @@ impl Metadata {
                 io: self.io.clone(),
                 timeout: self.timeout,
                 warn: Arc::new(|warning| tracing::warn!("{warning}")),
+                referred: None,
             })
         })
     }
@@ -57,14 +63,31 @@ impl QueryStream {
     /// EINVAL for an invalid query or an exceeded budget. For queries other than subscriptions, ECONNRESET if the
     /// connection was lost after a page was read, and ETIMEDOUT if no NameNode reports progress within the deadline.
     pub async fn next(&mut self) -> Result<Option<QueryPage>, Error> {
-        let session = &self.request.session;
+        let (session, req) = (&self.request.session, self.request.req);
         loop {
-            let next = session.state().streams.read(self.request.req);
+            while let Some(answers) = &mut self.referred {
+                match answers
+                    .recv()
+                    .await
+                    .ok_or_else(|| session.closed("query"))?
+                {
+                    Answer::Page(page) => return Ok(Some(page)),
+                    Answer::Warning(warning) => {
+                        (self.warn)(warning);
+                        continue;
+                    }
+                    Answer::End(end) => session.state().streams.conclude(req, end),
+                    Answer::Declined => session.state().streams.take_back(req, self.io.mono_ns()),
+                }
+                self.referred = None;
+            }
+            let next = session.state().streams.read(req);
             // The driver may have to send credit or start its liveness timer.
             session.work.notify_one();
             match next.ok_or_else(|| session.closed("query"))? {
                 Next::Warnings(warnings) => warnings.into_iter().for_each(&*self.warn),
                 Next::Page(page) => return Ok(Some(page)),
+                Next::Referred(to) => self.referred = Some(referral::start(session.clone(), to)),
                 Next::End(end) => return Ok(end.map(|()| None)?),
                 Next::Wait(activity) if self.is_subscription => activity.notified().await,
                 Next::Wait(activity) => {

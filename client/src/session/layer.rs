@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::limits;
-use crate::retry::Deadline;
+use crate::retry::{Deadline, nanos};
 use crate::session::hooks::{Command, Hooks, Outcome};
 use crate::session::sender::{Sender, Source};
 use crate::session::state::State;
@@ -128,6 +128,14 @@ impl<H: Hooks> Session<H> {
 
     pub fn cluster(&self) -> ClusterId {
         self.state().cluster.unwrap_or_default()
+    }
+
+    /// Whether followers may answer its queries. A client with a session keeps to the leader.
+    pub fn accepts_referrals(&self) -> bool {
+        let is_recent = |ns: u64| self.io.mono_ns() - ns < nanos(limits::REFERRAL_PAUSE);
+        self.observer
+            && !self.config.stale
+            && !self.state().streams.declined_ns.is_some_and(is_recent)
     }
 
     pub fn is_connected(&self) -> bool {

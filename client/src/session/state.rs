@@ -165,7 +165,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Queues a query and returns its ID.
-    pub fn query(&mut self, request: QueryRequest) -> Result<u64, FrameError> {
+    pub fn query(&mut self, request: QueryRequest, may_refer: bool) -> Result<u64, FrameError> {
         let req = self.next_req;
         // A request that does not fit a frame must fail here, where the caller is told.
         let opening = ToNameNode::OpenQuery {
@@ -175,7 +175,7 @@ impl<H: Hooks> State<H> {
         };
         encode_message(&opening, 0)?;
         self.next_req += 1;
-        self.streams.open(req, request);
+        self.streams.open(req, request, may_refer);
         Ok(req)
     }
 
@@ -425,6 +425,7 @@ impl<H: Hooks> State<H> {
                 self.streams.receive(req, None);
             }
             FromNameNode::Rows { req, failure, .. } => self.streams.finish(req, failure),
+            FromNameNode::QueryReferral { req, addr, slot } => self.streams.refer(req, addr, slot),
             FromNameNode::Refused { failure } => return Effect::Refused(failure),
             FromNameNode::Renewed => self.renewals.confirm(),
             FromNameNode::NotLeader { leader } => return Effect::NotLeader(leader),

@@ -6,8 +6,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
+/// A query that a follower should answer once it has applied a log slot.
+pub struct Referral {
+    pub addr: String,
+    pub slot: u64,
+    pub request: QueryRequest,
+}
+
 struct Stream {
     request: QueryRequest,
+    may_refer: bool,
+    /// Until the reader takes it. The leader has ended the query.
+    referral: Option<Referral>,
     pages: VecDeque<QueryPage>,
     /// Those that the reader has not taken.
     warnings: Vec<String>,
@@ -21,13 +31,18 @@ struct Stream {
 }
 
 impl Stream {
-    fn opening(&self, req: u64) -> ToNameNode {
+    fn opening(&self, req: u64) -> impl Iterator<Item = (u64, ToNameNode)> + use<> {
         let buffered = self.pages.iter().map(QueryPage::cost).sum();
-        ToNameNode::OpenQuery {
+        let open = ToNameNode::OpenQuery {
             req,
             request: self.request.clone(),
             credit: limits::QUERY_WINDOW.saturating_sub(buffered),
-        }
+        };
+        let allow = self.may_refer.then_some(ToNameNode::AllowReferral { req });
+        allow
+            .into_iter()
+            .chain([open])
+            .map(move |message| (req, message))
     }
 
     fn finish(&mut self, end: Result<(), Failure>) {
@@ -40,6 +55,7 @@ impl Stream {
 pub enum Next {
     Warnings(Vec<String>),
     Page(QueryPage),
+    Referred(Referral),
     End(Result<(), Failure>),
     Wait(Arc<Notify>),
 }
@@ -49,12 +65,16 @@ pub enum Next {
 pub struct Streams {
     open: BTreeMap<u64, Stream>,
     outgoing: VecDeque<(u64, ToNameNode)>,
+    /// When a follower last failed to answer, on the monotonic clock.
+    pub declined_ns: Option<u64>,
 }
 
 impl Streams {
-    pub fn open(&mut self, req: u64, request: QueryRequest) {
+    pub fn open(&mut self, req: u64, request: QueryRequest, may_refer: bool) {
         let stream = Stream {
             request,
+            may_refer,
+            referral: None,
             pages: VecDeque::new(),
             warnings: Vec::new(),
             consumed: 0,
@@ -62,7 +82,7 @@ impl Streams {
             end: None,
             activity: Arc::default(),
         };
-        self.outgoing.push_back((req, stream.opening(req)));
+        self.outgoing.extend(stream.opening(req));
         self.open.insert(req, stream);
     }
 
@@ -114,11 +134,46 @@ impl Streams {
         }
     }
 
+    pub fn refer(&mut self, req: u64, addr: String, slot: u64) {
+        if let Some(stream) = self
+            .open
+            .get_mut(&req)
+            .filter(|stream| stream.end.is_none())
+        {
+            let request = stream.request.clone();
+            stream.referral = Some(Referral {
+                addr,
+                slot,
+                request,
+            });
+            stream.finish(Ok(()));
+        }
+    }
+
+    /// Records the outcome of a referred query.
+    pub fn conclude(&mut self, req: u64, end: Result<(), Failure>) {
+        if let Some(stream) = self.open.get_mut(&req) {
+            stream.end = Some(end);
+        }
+    }
+
+    /// Sends a referred query to the leader again.
+    pub fn take_back(&mut self, req: u64, now_ns: u64) {
+        self.declined_ns = Some(now_ns);
+        if let Some(stream) = self.open.get_mut(&req) {
+            (stream.may_refer, stream.end) = (false, None);
+            self.outgoing.extend(stream.opening(req));
+        }
+    }
+
     /// `None` if the client is closed.
     pub fn read(&mut self, req: u64) -> Option<Next> {
         let stream = self.open.get_mut(&req)?;
         if !stream.warnings.is_empty() {
             return Some(Next::Warnings(std::mem::take(&mut stream.warnings)));
+        }
+        if let Some(referral) = stream.referral.take() {
+            return Some(Next::Referred(referral));
         }
         let Some(page) = stream.pages.pop_front() else {
             let wait = || Next::Wait(Arc::clone(&stream.activity));
@@ -151,7 +206,7 @@ impl Streams {
                 }
             }
             stream.consumed = 0;
-            self.outgoing.push_back((*req, stream.opening(*req)));
+            self.outgoing.extend(stream.opening(*req));
         }
     }
 

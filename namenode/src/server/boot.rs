@@ -13,7 +13,7 @@ use super::node::Rules;
 use super::outbox::Outbox;
 use super::partition;
 use super::peers::{self, Closed, LocalNode, Peers};
-use super::query::{FlushEvents, PolicyEvents, Queries};
+use super::query::{FlushEvents, PolicyEvents, Queries, ReferralEvents};
 use super::queue::Queue;
 use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
@@ -358,6 +358,7 @@ impl Rules {
                 .into_iter()
                 .flat_map(FlushEvents::observed),
         );
+        observe.extend(ReferralEvents::find(&program).map(|events| events.referred));
         observe.extend(Uplink::new(&program).observed());
         observe.extend(PolicyEvents::find(&program).map(|events| events.due));
         let options = api::Options {

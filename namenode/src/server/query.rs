@@ -8,6 +8,7 @@ mod delivery;
 mod flush;
 mod job;
 mod policies;
+mod referral;
 mod share;
 mod start;
 
@@ -15,6 +16,7 @@ use super::config::QueryOptions;
 use super::conn::{Conn, Item};
 use super::node::Rules;
 use super::outbox::{Outbox, Outgoing};
+use super::peers::Peers;
 use crate::codec::{ConnId, errno};
 use boomfs_io::Io;
 use boomfs_wire::{FromNameNode, QueryRequest};
@@ -29,6 +31,7 @@ use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use policies::Policies;
 pub use policies::PolicyEvents;
+pub use referral::ReferralEvents;
 use share::{MS, Share};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +54,7 @@ pub struct Queries {
     io: Io,
     options: QueryOptions,
     flush: Option<FlushEvents>,
+    referral: Option<ReferralEvents>,
     /// By a number that ascends with their arrival. A flush requested for one therefore covers all earlier ones.
     jobs: BTreeMap<u64, Job>,
     arrivals: u64,
@@ -69,6 +73,7 @@ impl Queries {
             io,
             options,
             flush: FlushEvents::find(program),
+            referral: ReferralEvents::find(program),
             jobs: BTreeMap::new(),
             arrivals: 0,
             slices: 0,
@@ -83,7 +88,14 @@ impl Queries {
     }
 
     /// Admits a query, or tells its sender why not.
-    pub fn open(&mut self, conn: Arc<Conn>, req: u64, request: QueryRequest, protocol: Protocol) {
+    pub fn open(
+        &mut self,
+        conn: Arc<Conn>,
+        req: u64,
+        request: QueryRequest,
+        protocol: Protocol,
+        may_refer: bool,
+    ) {
         let own = self
             .jobs
             .values()
@@ -102,10 +114,10 @@ impl Queries {
             format!("query ID {req} is already in use on this connection")
         } else {
             self.arrivals += 1;
-            self.jobs.insert(
-                self.arrivals,
-                Job::new(request, delivery, self.io.mono_ns()),
-            );
+            let offer = self.referral.filter(|_| may_refer);
+            let offer = offer.map(|events| events.long(self.arrivals));
+            let job = Job::new(request, delivery, offer, self.io.mono_ns());
+            self.jobs.insert(self.arrivals, job);
             return;
         };
         delivery.fail(errno::EINVAL, refusal);
@@ -134,8 +146,16 @@ impl Queries {
         Some(self.flush?.ack(conn, session, number))
     }
 
-    /// Carries out an observed event of the rules, if it concerns a flush or a policy.
-    pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox) {
+    /// Carries out an observed event of the rules, if it concerns a referral, a flush or a policy.
+    pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox, peers: &Peers) {
+        if let Some(referral) = self.referral.and_then(|events| events.decision(rel, row)) {
+            if let Some(addr) = peers.host(referral.follower)
+                && let Some(job) = self.jobs.remove(&referral.number)
+            {
+                job.delivery.refer(addr, referral.slot);
+            }
+            return;
+        }
         match self.flush.and_then(|events| events.decision(rel, row)) {
             Some(Decision::Request { conn, number }) => {
                 outbox.deliver(Outgoing::one(
@@ -246,10 +266,14 @@ impl Queries {
             else {
                 break;
             };
-            inputs.extend(self.run_slice(rules, number));
+            let input = self.run_slice(rules, number);
             let end_ns = self.io.mono_ns();
             self.share(class).charge(now_ns, end_ns);
             now_ns = end_ns;
+            // A query that is offered to a follower must send no row before the rules have decided.
+            if let Some(input) = input {
+                return inputs.push(input);
+            }
         }
     }
 

@@ -74,6 +74,8 @@ pub enum Payload {
         protocol: Protocol,
         /// The client accepts stale data.
         stale: bool,
+        /// It accepts a referral to a follower.
+        may_refer: bool,
     },
     /// More credit for a query.
     Credit { req: u64, credit: u64 },

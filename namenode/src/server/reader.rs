@@ -155,6 +155,8 @@ pub struct Reader {
     session: Option<u64>,
     /// The peer accepts stale reads.
     stale: bool,
+    /// The query that the peer would also send to a follower.
+    referable: Option<u64>,
     met: PeerAuth,
     /// The peer's address.
     from: String,
@@ -180,6 +182,7 @@ impl Reader {
             burst: Vec::new(),
             session: None,
             stale: false,
+            referable: None,
             met,
             from,
             lane,

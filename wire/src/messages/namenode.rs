@@ -296,6 +296,22 @@ pub enum ToNameNode {
         /// The blocks.
         positions: Vec<BlockPosition>,
     },
+    /// Lets the leader answer the next [`ToNameNode::OpenQuery`] with [`FromNameNode::QueryReferral`].
+    AllowReferral {
+        /// The ID of that query.
+        req: u64,
+    },
+    /// Like [`ToNameNode::OpenQuery`], for the follower that a referral names.
+    OpenReferredQuery {
+        /// The ID of the query.
+        req: u64,
+        /// The query.
+        request: QueryRequest,
+        /// The initial credit.
+        credit: u64,
+        /// The query starts once this log slot is applied, and fails with EAGAIN if that takes long.
+        slot: u64,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -529,6 +545,15 @@ pub enum FromNameNode {
     WriteBack {
         /// Returned in [`ToNameNode::WrittenBack`].
         number: u64,
+    },
+    /// Ends a query before its first page, because a follower should answer it.
+    QueryReferral {
+        /// The ID of the query.
+        req: u64,
+        /// The follower, as `host:port`.
+        addr: String,
+        /// The leader's last applied log slot.
+        slot: u64,
     },
 }
 

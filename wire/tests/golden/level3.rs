@@ -66,6 +66,23 @@ pub fn messages(book: &mut Book) {
         &FromNameNode::Order { ballot: 16, order },
     );
     book.add("positions", &ToNameNode::Positions { positions });
+    let (req, slot) = (7, 900);
+    book.add("allow_referral", &ToNameNode::AllowReferral { req });
+    let addr = "nn2:8020".to_owned();
+    book.add(
+        "query_referral",
+        &FromNameNode::QueryReferral { req, addr, slot },
+    );
+    let (request, credit) = (boomfs_wire::QueryRequest::new("? up(N);"), 4096);
+    book.add(
+        "open_referred_query",
+        &ToNameNode::OpenReferredQuery {
+            req,
+            request,
+            credit,
+            slot,
+        },
+    );
     let at = || At {
         base: Ino(4),
         path: vec![b"a".to_vec()],

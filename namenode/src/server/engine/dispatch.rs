@@ -141,7 +141,9 @@ impl Engine {
             } else if self.context.uplink.observed() == Some(rel) {
                 self.context.uplink.ask(&row);
             } else {
-                self.queries.observe(rel, &row, &self.context.outbox);
+                let context = &self.context;
+                self.queries
+                    .observe(rel, &row, &context.outbox, &context.peers);
             }
         }
         let (mut eager, mut held) = (Outgoing::default(), Outgoing::default());

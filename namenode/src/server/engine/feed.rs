@@ -243,11 +243,12 @@ impl Engine {
                 req,
                 request,
                 protocol,
+                may_refer,
                 ..
             } => {
                 Metrics::add(&self.metrics.queries, 1);
                 if let Some(conn) = self.context.outbox.conn(conn) {
-                    self.queries.open(conn, req, *request, protocol);
+                    self.queries.open(conn, req, *request, protocol, may_refer);
                 }
             }
             Payload::Backup(request) => request.serve(&self.rules, self.applied),

@@ -102,6 +102,16 @@ impl Delivery {
             .push(failed(self.req, errno::failure(code, message)));
     }
 
+    /// Ends the query here, and tells the reader which follower answers it.
+    pub fn refer(&self, addr: String, slot: u64) {
+        let req = self.req;
+        self.conn.push(Item::message(FromNameNode::QueryReferral {
+            req,
+            addr,
+            slot,
+        }));
+    }
+
     /// Sends a page, unless it tells the reader nothing new.
     pub fn send(&mut self, page: &Page, encode: fn(&[Row]) -> Vec<String>) -> Result<(), String> {
         let is_empty = page.added.is_empty() && page.removed.is_empty();

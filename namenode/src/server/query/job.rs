@@ -2,6 +2,7 @@
 
 use super::delivery::Delivery;
 use super::flush::FlushEvents;
+use super::referral::reads_only_replicated_state;
 use super::share::MS;
 use super::start;
 use crate::codec::{feed, json};
@@ -10,8 +11,9 @@ use boomfs_io::Io;
 use boomfs_wire::{QueryMode, QueryRequest};
 use overlog::ir::RelId;
 use overlog::node::Node;
-use overlog::query::{Limits, Status, Stream};
+use overlog::query::{Limits, Page, Status, Stream};
 use overlog::{Prepared, Row};
+use std::collections::VecDeque;
 
 /// The kinds of work that have separate shares.
 #[derive(Clone, Copy)]
@@ -27,6 +29,8 @@ const SLICE_NS: u64 = MS;
 const ADVANCE_STEPS: u64 = 2_048;
 /// Bounds a slice in the simulator, whose clock stands still during computation.
 const ADVANCES_PER_SLICE: usize = 32;
+/// How long a query runs before it is offered to a follower. A referral costs its client several times as much.
+const TRIAL_NS: u64 = 2 * MS;
 /// The default time between the starts of two updates of a subscription.
 const UPDATE_INTERVAL_NS: u64 = 20 * MS;
 /// An update that takes longer also gets time from the share of scans, so that it catches up.
@@ -69,10 +73,19 @@ pub struct Job {
     stage: Stage,
     /// `None` until the initial result is complete.
     update: Option<Update>,
+    /// The input that offers it to a follower, if the client accepts that.
+    offer: Option<(RelId, Row)>,
+    /// Pages that were computed before the offer.
+    withheld: VecDeque<Page>,
 }
 
 impl Job {
-    pub fn new(request: QueryRequest, delivery: Delivery, now_ns: u64) -> Job {
+    pub fn new(
+        request: QueryRequest,
+        delivery: Delivery,
+        offer: Option<(RelId, Row)>,
+        now_ns: u64,
+    ) -> Job {
         Job {
             delivery,
             turn: 0,
@@ -81,6 +94,8 @@ impl Job {
             request,
             stage: Stage::New,
             update: None,
+            offer,
+            withheld: VecDeque::new(),
         }
     }
 
@@ -167,9 +182,36 @@ impl Job {
             self.stage = Stage::Flushing(query);
             return Ok(Outcome::Asks(input));
         }
-        let (stream, columns) = start::start(&mut rules.node, &query, &self.request, limits)?;
+        let (mut stream, columns) = start::start(&mut rules.node, &query, &self.request, limits)?;
+        let mut offer = self.offer.take();
+        offer.take_if(|_| !reads_only_replicated_state(&self.request.text, &query));
+        if offer.is_some() && self.finishes_trial(&mut rules.node, &mut stream, io)? {
+            offer = None;
+        }
         (self.stage, self.delivery.columns) = (Stage::Running(stream), columns);
-        self.advance(&mut rules.node, io, limits)
+        match offer {
+            Some(input) => Ok(Outcome::Asks(input)),
+            None => self.advance(&mut rules.node, io, limits),
+        }
+    }
+
+    /// Runs the query briefly, without sending rows.
+    fn finishes_trial(
+        &mut self,
+        node: &mut Node,
+        stream: &mut Stream,
+        io: &Io,
+    ) -> Result<bool, String> {
+        let until_ns = io.mono_ns() + TRIAL_NS;
+        while self.withheld.len() < ADVANCES_PER_SLICE && io.mono_ns() < until_ns {
+            let page = node.advance(stream, ADVANCE_STEPS)?;
+            let is_last = page.status == Status::Finished;
+            self.withheld.push_back(page);
+            if is_last {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn advance(&mut self, node: &mut Node, io: &Io, limits: Limits) -> Result<Outcome, String> {
@@ -186,7 +228,10 @@ impl Job {
         }
         stream.set_limits(limits);
         for _ in 0..ADVANCES_PER_SLICE {
-            let mut page = node.advance(stream, ADVANCE_STEPS)?;
+            let mut page = match self.withheld.pop_front() {
+                Some(page) => page,
+                None => node.advance(stream, ADVANCE_STEPS)?,
+            };
             self.delivery.warn(stream.take_warnings());
             let is_feed = self.request.mode == QueryMode::Feed;
             if self.request.mode.is_subscription() && !is_feed && self.update.is_none() {

@@ -6,9 +6,14 @@ use crate::codec::errno;
 use crate::server::query::{Protocol, failed};
 use crate::server::queue::{Payload, query_size};
 use boomfs_wire::{Failure, QueryMode, QueryRequest, ToNameNode};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The longest query, in bytes.
 const MAX_QUERY: usize = 64 << 10;
+/// How long a referred query waits for the leader's slot, and how often it looks.
+const SLOT_WAIT: Duration = Duration::from_secs(1);
+const SLOT_POLL: Duration = Duration::from_millis(1);
 
 impl Reader {
     /// Queues a message about a query. Any other message is a protocol error of `who`.
@@ -29,6 +34,23 @@ impl Reader {
                     credit: credit.into(),
                 },
             ),
+            ToNameNode::OpenReferredQuery {
+                req,
+                request,
+                credit,
+                slot,
+            } => {
+                if let Err(failure) = self.await_slot(slot).await {
+                    self.conn.push(failed(req, failure));
+                    return Ok(());
+                }
+                let credit = credit.into();
+                (req, request, Protocol::Pages { credit })
+            }
+            ToNameNode::AllowReferral { req } => {
+                self.referable = Some(req);
+                return Ok(());
+            }
             ToNameNode::Query {
                 req,
                 text,
@@ -61,13 +83,29 @@ impl Reader {
             return Ok(());
         }
         request.flush &= !self.stale && request.mode != QueryMode::Explain;
+        let may_refer = self.referable.take() == Some(req) && request.mode == QueryMode::Rows;
         self.queue(Payload::Query {
+            may_refer,
             req,
             request: Box::new(request),
             protocol,
             stale: self.stale,
         })
         .await
+    }
+
+    /// Waits until this NameNode has applied a slot.
+    async fn await_slot(&mut self, slot: u64) -> Result<(), Failure> {
+        let (io, applied) = (&self.context.io, &self.context.metrics.applied_slot);
+        let reached = async {
+            while applied.load(Ordering::Relaxed) < slot {
+                io.sleep(SLOT_POLL).await;
+            }
+        };
+        io.timeout(SLOT_WAIT, reached).await.map_err(|_| {
+            let why = format!("this NameNode has not yet applied log slot {slot}");
+            errno::failure(errno::EAGAIN, why)
+        })
     }
 
     fn check_query(&self, request: &QueryRequest) -> Result<(), Failure> {
