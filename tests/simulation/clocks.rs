@@ -7,7 +7,7 @@ use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Caller, Client, Config, NodeId, errno};
 use boomfs_io::sim::World;
-use boomfs_namenode::Reads;
+use boomfs_namenode::{Reads, Timing};
 use std::time::Duration;
 
 /// Seeds at scale 10.
@@ -25,7 +25,10 @@ fn config(addrs: Vec<String>, name: &str) -> Config {
 /// Isolates the leader from its peers but not from a reader, then writes through the new leader. Returns the number of
 /// reads that started after the write was acknowledged and missed it.
 async fn stale_reads(world: &World, reads: Reads) -> Result<usize> {
-    let group = Group::start_with(world, 3, 0, reads).await?;
+    // A short lease ends before the election timeout even with this drift.
+    let timing = Timing::default().with_read_lease(Duration::from_millis(200));
+    let timing = timing.map_err(anyhow::Error::msg)?;
+    let group = Group::start_with_timing(world, (3, 0), reads, timing).await?;
     let io = group.user("user")?;
     let writer = Client::connect(io.clone(), config(group.addrs(), "user")).await?;
     let (_, leader) = writer.status().await?.ballot.context("nobody leads")?;

@@ -99,9 +99,10 @@ fn queries_survive_a_frozen_leader_unless_partly_read() -> Result<()> {
         mkdir(&client, Ino::ROOT, "a").await?;
         let mut watch = observer.open_query(names(QueryMode::Watch)).await?;
         let mut changes = observer.open_query(names(QueryMode::Changes)).await?;
+        // With a session, so that they are not referred to a follower.
         let (unread, mut begun) = (
-            observer.open_query(large()).await?,
-            observer.open_query(large()).await?,
+            client.open_query(large()).await?,
+            client.open_query(large()).await?,
         );
         assert_eq!(page(&mut watch).await?.added, [r#"["a"]"#]);
         ensure!(page(&mut changes).await?.added.is_empty());

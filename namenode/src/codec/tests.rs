@@ -261,6 +261,7 @@ fn peer_slots_and_rounds_near_overflow_are_refused() {
             "From",
             "Node",
             "Sent",
+            "Span",
             "Wall",
             "Digest",
             "Supported",
