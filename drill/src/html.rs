@@ -11,8 +11,8 @@ pre{background:#f4f4f4;padding:1em;white-space:pre-wrap}
 table{border-collapse:collapse}td,th{padding:.2em .8em;text-align:left;border-bottom:1px solid #ddd}
 .scroll{overflow-x:auto}svg{background:#fff}line{stroke:#e4e4e4}text{font-size:10px;fill:#777}
 .fault{fill:#d9534f;opacity:.2}.leader{fill:#3c8d4f}.write{fill:#1f4e79}.read{fill:#8fb8de}.lost{fill:#d9534f}
-#failovers td,#failovers th{text-align:right;white-space:nowrap}#failovers :is(td,th):last-child{text-align:left}
-.bar{display:flex;width:16em;height:1em}.key{display:inline-block;width:.8em;height:.8em;margin-right:.3em}
+#failovers :is(td,th):not(:last-child){text-align:right;white-space:nowrap;padding:.2em .5em}
+.bar{display:flex;width:12em;height:1em}.key{display:inline-block;width:.8em;height:.8em;margin-right:.3em}
 .detection{background:#e69f00}.election{background:#0072b2}.catch-up{background:#009e73}.reconnection{background:#cc79a7}
 </style>";
 

@@ -176,7 +176,11 @@ impl Process {
         }
         // A failover can be shorter than the polling interval of `wait`.
         let sent = Instant::now();
-        while self.child.try_wait()?.is_none() && sent.elapsed() < Duration::from_secs(1) {
+        let has_output =
+            |listeners: &[JoinHandle<()>]| !listeners.iter().all(JoinHandle::is_finished);
+        while (self.child.try_wait()?.is_none() || has_output(&self.listeners))
+            && sent.elapsed() < Duration::from_secs(1)
+        {
             std::thread::sleep(Duration::from_millis(1));
         }
         self.wait(Duration::from_secs(30)).map(|_| ())

@@ -39,7 +39,7 @@ pub struct Fault {
 pub struct Term {
     /// The leader's number, starting at 1.
     pub namenode: usize,
-    /// The first probe, in ns since the drill started.
+    /// Its activation, or else the first probe, in ns since the drill started.
     pub from_ns: u64,
     /// The last probe.
     pub to_ns: u64,
@@ -228,6 +228,17 @@ impl Report {
             Failover::explain(steps, *from_ns, (*took_ns)?)
         };
         self.failovers = self.outages_ns.iter().filter_map(explain).collect();
+        // A probe of the old leader can take much longer than the failover.
+        let mut previous_ns = 0;
+        for term in &mut self.leaders {
+            let is_start = |step: &&Step| {
+                (step.namenode, &*step.name) == (term.namenode, "active")
+                    && (previous_ns..term.from_ns).contains(&step.at_ns)
+            };
+            let starts = steps.iter().filter(is_start).map(|step| step.at_ns);
+            term.from_ns = starts.max().unwrap_or(term.from_ns);
+            previous_ns = term.to_ns;
+        }
     }
 
     /// The median of each phase.
