@@ -24,11 +24,12 @@ DRILLS = [
 READS = 200
 
 
-def failover_ms(boomfs: Path, drill: str) -> list[object]:
+def failover_ms(boomfs: Path, servers: Path, drill: str) -> list[object]:
     """The median and the maximum."""
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory, "report.json")
         command: list[str | Path] = [boomfs, "drill", *drill.split(), "--json", file]
+        command += ["--from", servers]
         subprocess.run(command, stdout=sys.stderr, check=True)
         failover = json.loads(file.read_text())["failover"]
     return [
@@ -73,7 +74,10 @@ def main() -> None:
 
     head("Drill", "Median, ms", "Maximum")
     for drill in args.drills:
-        table.row(f"`{drill}`", *(ms for b in binaries for ms in failover_ms(b, drill)))
+        table.row(
+            f"`{drill}`",
+            *(ms for b in binaries for ms in failover_ms(args.boomfs, b, drill)),
+        )
     head("Read", "Median, µs", "Mean")
     times = (us for binary in binaries for us in occasional_read_us(binary))
     table.row("`statfs` on an idle cluster", *times)

@@ -56,8 +56,8 @@ pub struct Args {
     /// For the `upgrade` scenario: the boomfs binary to upgrade to
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// For the `upgrade` scenario: the boomfs binary to start with [default: this one]
-    #[arg(long, value_name = "FILE", requires = "to")]
+    /// The boomfs binary of the cluster, or for `upgrade` the one to start with [default: this one]
+    #[arg(long, value_name = "FILE", conflicts_with = "cluster")]
     from: Option<PathBuf>,
     /// For the `upgrade` scenario: a shell command whose output must change when the upgrade is finished, and not
     /// before. It can run "$BOOMFS" on the test cluster
