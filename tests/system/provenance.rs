@@ -162,13 +162,12 @@ fn new_leader_traces_earlier_removals_and_its_election() -> Result<()> {
     );
     let cause =
         r#"leading([Round, _]), trace_election(_, _, Event, Round, Rule, _), Event != "leads""#;
-    assert_eq!(
-        query(cause, ["Event", "Rule"])?,
-        [
-            "campaign election_timeout_starts_election",
-            "elected candidate_wins_election"
-        ]
-    );
+    // The first lease of a leader is about as long as the election timeout, so either may end first.
+    let expected = ["pre_vote_majority", "election_timeout"].map(|trigger| {
+        format!("campaign {trigger}_starts_election, elected candidate_wins_election")
+    });
+    let found = query(cause, ["Event", "Rule"])?.join(", ");
+    assert!(expected.contains(&found), "{found}");
 
     let other = query("namenode(Node), Node != 1, notin me(Node)", ["Node", ""])?.concat();
     run(&format!("namenode transfer {other}"))?;
