@@ -7,7 +7,6 @@ use std::time::Duration;
 
 const QUERY: &str = "? step(Time, Round, Step, Reason, Now) :- \
     election_step(Time, Ballot, Step, Reason), Round := Ballot.Round, Now := now();";
-const QUERY_DEADLINE: Duration = Duration::from_millis(500);
 /// A NameNode keeps fewer steps.
 const MAX_STEPS: u64 = 1_000;
 /// How much later than the first acknowledgment another machine's clock may date the activation.
@@ -32,9 +31,10 @@ pub(crate) async fn fetch(
     addr: &str,
     namenode: usize,
     start_ns: i64,
+    deadline: Duration,
 ) -> Option<Vec<Step>> {
     let config = Config {
-        deadline: QUERY_DEADLINE,
+        deadline,
         stale: true,
         ..Config::new(vec![addr.to_owned()], "drill")
     };

@@ -10,14 +10,24 @@ use std::time::Duration;
 
 /// The interval between probes, which is the resolution of the timeline.
 const PROBE: Duration = Duration::from_millis(200);
+/// How long a leader may take to return its election steps: while the probes wait for that, and after the last.
+const FETCH: Duration = Duration::from_millis(500);
+const LAST_FETCH: Duration = Duration::from_secs(10);
 
 /// Probes the NameNodes until the workload stops. Asks only the last leader for as long as that one leads.
 pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<Step>) {
     let start_ns = shared.io.now_ns() - shared.now().cast_signed();
     let (mut steps, mut explained) = (Vec::new(), 0);
-    let fetch = async |term: Option<&Term>| {
+    let fetch = async |term: Option<&Term>, deadline| {
         let namenode = term?.namenode;
-        elections::fetch(&shared.io, addrs.get(namenode - 1)?, namenode, start_ns).await
+        elections::fetch(
+            &shared.io,
+            addrs.get(namenode - 1)?,
+            namenode,
+            start_ns,
+            deadline,
+        )
+        .await
     };
     let (mut terms, mut at, mut continues) = (Vec::<Term>::new(), 0, false);
     while !shared.stop.load(Ordering::Relaxed) {
@@ -39,7 +49,7 @@ pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<S
         if leads
             && continues
             && explained < terms.len()
-            && let Some(more) = fetch(terms.last()).await
+            && let Some(more) = fetch(terms.last(), FETCH).await
         {
             explained = terms.len();
             steps.extend(more);
@@ -48,7 +58,7 @@ pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<S
         shared.io.sleep(if leads { PROBE } else { PROBE / 4 }).await;
     }
     if explained < terms.len() {
-        steps.extend(fetch(terms.last()).await.unwrap_or_default());
+        steps.extend(fetch(terms.last(), LAST_FETCH).await.unwrap_or_default());
     }
     (terms, steps)
 }

@@ -13,6 +13,7 @@ use crate::scenario::{ABOUT_LINEAGE, ABOUT_UPGRADE, LINEAGE, Scenario, UPGRADE};
 use crate::settings::Settings;
 use crate::workload::Shared;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// Acknowledgments this soon after a fault may come from the old leader.
@@ -224,6 +225,7 @@ impl Report {
     }
 
     pub(crate) fn explain_failovers(&mut self, steps: &[Step]) {
+        self.skip_writes_of_old_leaders(steps);
         let explain = |(from_ns, took_ns): &(u64, Option<u64>)| {
             Failover::explain(steps, *from_ns, (*took_ns)?)
         };
@@ -239,6 +241,32 @@ impl Report {
             term.from_ns = starts.max().unwrap_or(term.from_ns);
             previous_ns = term.to_ns;
         }
+    }
+
+    /// A leader that was stopped, or whose replies were slow, can acknowledge a write well after its fault. That does
+    /// not end the failover.
+    fn skip_writes_of_old_leaders(&mut self, steps: &[Step]) {
+        use Scenario::{CutLeader, KillLeader, PauseLeader, StopLeader};
+        let writes = self.dots.iter().filter(|dot| dot.writes);
+        let acked = BTreeSet::from_iter(writes.filter_map(|dot| Some(dot.begun_ns + dot.took_ns?)));
+        let faults = self.faults.iter().filter(|f| f.scenario.hits_leader());
+        for (fault, (from_ns, took_ns)) in faults.zip(&mut self.outages_ns) {
+            let times = steps
+                .iter()
+                .filter(|step| step.name == "active")
+                .map(|step| step.at_ns);
+            let active_ns = times
+                .filter(|ns| (*from_ns..fault.to_ns).contains(ns))
+                .min();
+            if let (KillLeader | PauseLeader | CutLeader | StopLeader, Some(active_ns)) =
+                (fault.scenario, active_ns)
+                && let Some(next_ns) = acked.range(active_ns..).next()
+            {
+                *took_ns = took_ns.map(|ns| ns.max(next_ns - *from_ns));
+            }
+        }
+        self.failover =
+            Distribution::of(self.outages_ns.iter().filter_map(|(_, ns)| *ns).collect());
     }
 
     /// The median of each phase.
