@@ -16,10 +16,13 @@ import table
 DRILLS = [
     "kill-leader --testbed --rounds=200",
     "kill-leader --testbed --rounds=10 --files=1000000",
-    "pause-leader --testbed --rounds=25",
-    "cut-leader --testbed --rounds=25",
+    # DataNodes of 0.2.0 can leave the end of a reply unsent on such links.
+    "kill-leader --rtt=30ms --datanodes=0 --rounds=10",
+    "pause-leader --testbed --rounds=40",
+    "cut-leader --testbed --rounds=40",
     "kill-minority --namenodes=5 --rounds=10",
     "kill-all --rounds=10",
+    "change-namenodes --rounds=3",
 ]
 READS = 200
 

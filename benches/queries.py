@@ -53,6 +53,7 @@ TABLES = {
     "inode(Ino, Kind, Uid: Uid, Size: Size, Mtime: Mtime);",
     "dentry": "? r(Parent, Name, Ino) :- dentry(Parent, Name, Ino);",
     "dirstat": "? r(Dir) :- dirstat(Dir);",
+    "account": "? r(Uid, Name: min<N>) :- sys_user(N, Uid);",
 }
 LARGEST = "? largest(S, P) :- file(P, _, S), S > 1000000;"
 TOP_TEN = "? largest(top<10, [Size, Path]>) :- file(Path, _, Size);"
@@ -78,6 +79,18 @@ QUERIES = {
     "count and sum per user": (
         [PER_USER],
         "SELECT Uid, count(*), sum(Size) FROM inode GROUP BY 1",
+    ),
+    "the same by name, with `entry`": (
+        [
+            (
+                "? r(U, count<*>, sum<S>) :- "
+                "entry(Kind: file, User: U, Size: S, First: true);"
+            )
+        ],
+        (
+            "SELECT coalesce(Name, Uid::TEXT), count(*), sum(Size) "
+            "FROM file LEFT JOIN account USING (Uid) GROUP BY 1"
+        ),
     ),
     "one path": (
         ['? f(I) :- fqpath("/p0/d3/file-00007.dat", I);'],
@@ -141,6 +154,10 @@ class Cluster:
             self.console = urlsplit(link.split()[1])
             yield
 
+    def run(self, *args: str) -> None:
+        env = os.environ | {"BOOMFS_DATA": str(self.data)}
+        subprocess.check_output([self.build / "boomfs", *args], env=env)
+
     def query(self, *args: str) -> list[list[str]]:
         text = subprocess.check_output([*self.cli, *args], text=True)
         return list(csv.reader(text.splitlines()))[1:]
@@ -157,7 +174,7 @@ class Cluster:
         )
         return float(done.stderr.split("Time:")[1].split()[0])
 
-    def populate(self, task: str, amount: int) -> str:
+    def populate(self, task: str, amount: int | str) -> str:
         (self.home / "boomfs").mkdir(exist_ok=True)
         shutil.copy(self.data / "client.pem", self.home / "boomfs")
         [[leader]] = self.query("? r(A) :- governing([_, N]), namenode(N, Host: A);")
@@ -245,6 +262,26 @@ def compare(cluster: Cluster, rounds: int) -> None:
         table.row(name, ours, theirs)
 
 
+def in_snapshot(cluster: Cluster, rounds: int) -> None:
+    """The queries on a snapshot of the root, after a change of one file in a hundred."""
+    expected = {name: cluster.query(*args) for name, (args, _) in QUERIES.items()}
+    cluster.run("snapshot", "create", "/", "bench")
+    try:
+        for [path] in cluster.query("? r(P) :- file(P, I), I % 100 == 0;"):
+            os.chmod(f"{cluster.mount}{path}", 0o640)
+        table.head("Milliseconds", "Live", "`--at`", "Ratio")
+        for name, (args, _) in QUERIES.items():
+            past = ["--at=/.snapshot/bench", *args]
+            assert sorted(cluster.query(*past)) == sorted(expected[name]), name
+            pairs = [
+                (cluster.timing(*args), cluster.timing(*past)) for _ in range(rounds)
+            ]
+            live, then = (median(times) for times in zip(*pairs, strict=True))
+            table.row(name, live, then, then / live)
+    finally:
+        cluster.run("snapshot", "delete", "/", "bench")
+
+
 def usage_after_moves(cluster: Cluster, rounds: int) -> None:
     """The first `du` after each move of a project directory, which has 100,000 files."""
     expected, times = cluster.query(USAGE), []
@@ -291,12 +328,56 @@ def overhead(cluster: Cluster, rounds: int) -> None:
         )
 
 
+def paired(name: str, rounds: int, rate: Callable[[bool], float]) -> None:
+    """A rate with and without a feature, in alternating order."""
+    rates: dict[bool, list[float]] = {True: [], False: []}
+    for number in range(rounds):
+        for is_on in [number % 2 == 0, number % 2 == 1]:
+            rates[is_on].append(rate(is_on))
+    ratios = [a / b for a, b in zip(rates[True], rates[False], strict=True)]
+    on, off = (f"{median(runs):,.0f}" for runs in rates.values())
+    table.row(name, on, off, median(ratios))
+
+
+def recording_cost(cluster: Cluster, rounds: int) -> None:
+    """What the change log and the read times cost."""
+
+    def chmod(is_logged: bool) -> float:
+        action = "enable" if is_logged else "disable"
+        cluster.run("changes", action)
+        return float(cluster.populate("chmod", "0-20"))
+
+    unread = (
+        path for project in cluster.mount.glob("p*") for path in project.iterdir()
+    )
+
+    def read(is_reported: bool) -> float:
+        paths = list(next(unread).iterdir())
+        start = time.perf_counter()
+        for path in paths:
+            file = os.open(path, os.O_RDONLY if is_reported else os.O_NOATIME)
+            os.read(file, 1)
+            os.close(file)
+        return len(paths) / (time.perf_counter() - start)
+
+    table.head("Per second", "Recorded", "Not recorded", "Ratio")
+    # `populate chmod` changes directories below the root.
+    names = [f"d{number}" for number in range(20)]
+    for name in names:
+        (cluster.mount / "p0" / name).rename(cluster.mount / name)
+    paired("chmod, in the change log", 6 * rounds, chmod)
+    for name in names:
+        (cluster.mount / name).rename(cluster.mount / "p0" / name)
+    cluster.run("changes", "disable")
+    paired("first read of a file, in `ReadTime`", 10 * rounds, read)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", type=int)
     parser.add_argument("--namenodes", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--live", action="store_true", help="also measure observers")
+    parser.add_argument("--live", action="store_true", help="also measure writes")
     parser.add_argument("--keep", type=Path, help="keep and reuse the cluster here")
     parser.add_argument("--build", type=Path, default=ROOT / "target/release")
     args = parser.parse_args()
@@ -314,7 +395,10 @@ def main() -> None:
                 usage_after_moves(cluster, args.rounds)
             if args.live:
                 latency(cluster)
+            in_snapshot(cluster, args.rounds)
+            if args.live:
                 overhead(cluster, args.rounds)
+                recording_cost(cluster, args.rounds)
             print("election:", cluster.query("? governing(B);") != ballot)
 
 

@@ -9,6 +9,7 @@ pub mod progress;
 pub mod queries;
 pub mod snapshots;
 pub mod state;
+pub mod storage;
 pub mod trash_hints;
 
 use crate::host::users;

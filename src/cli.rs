@@ -58,7 +58,7 @@ pub enum Command {
     Partition(commands::partition::Args),
     /// Move replicas until the DataNodes are evenly used
     Balance(commands::balance::Args),
-    /// Manage replication policies, which are Overlog rules
+    /// Manage replication and expiry policies, which are Overlog rules
     Policy(commands::policy::Args),
     /// Mount a running cluster
     Mount(commands::mount::Args),
@@ -76,6 +76,8 @@ pub enum Command {
     Fs(commands::fs::Args),
     /// Query the metadata in Overlog, or open a query prompt
     Query(commands::query::Args),
+    /// Read or configure the log of changes to files and directories
+    Changes(commands::changes::Args),
     /// Create, list and drop materialized views
     View(commands::view::Args),
     /// Run an observer, which maintains the materialized views

@@ -4,6 +4,7 @@ pub mod account;
 pub mod backup;
 pub mod balance;
 pub mod bench;
+pub mod changes;
 pub mod check;
 pub mod completions;
 pub mod datanode;

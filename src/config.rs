@@ -39,7 +39,7 @@ pub fn apply(root: &Command, mut args: Vec<OsString>) -> anyhow::Result<Vec<OsSt
             target.add(file::read(root, &path)?);
         }
     }
-    let options = target.settings.iter().flat_map(Setting::argument);
+    let options = target.settings.iter().flat_map(Setting::arguments);
     args.splice(target.position..target.position, options);
     Ok(args)
 }
@@ -78,7 +78,7 @@ impl<'a> Target<'a> {
         let (mut command, mut matches, mut position) = (root, matches, 1);
         let first = matches.subcommand_name()?;
         // `fs` has the connection options itself; its subcommands do not.
-        while !is_client(command)
+        while (!is_client(command) || command.is_args_conflicts_with_subcommands_set())
             && let Some((name, inner)) = matches.subcommand()
         {
             while args.get(position)? != name {
@@ -152,7 +152,9 @@ impl<'a> Target<'a> {
     }
 
     fn data_contains(&self, name: &str) -> bool {
-        let configured = self.setting("data").map(|data| PathBuf::from(&data.value));
+        let configured = self
+            .setting("data")
+            .and_then(|data| data.values.first().map(PathBuf::from));
         let data = configured.or_else(|| self.matches.get_one("data").cloned());
         data.is_some_and(|data| data.join(name).exists())
     }

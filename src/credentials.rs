@@ -7,7 +7,7 @@ mod renewal;
 
 pub use client::{authority, client_io, client_io_as, observer_io};
 pub use issuer::{Issuer, read_authority, reissue};
-pub use node::node_io;
+pub use node::{enroll_disk, node_io};
 pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
 
 use crate::options::ClusterOptions;

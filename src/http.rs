@@ -52,6 +52,22 @@ impl Endpoint {
         self.http.is_some()
     }
 
+    /// The value of `--http`.
+    pub fn address(&self) -> Option<&str> {
+        self.http.as_deref()
+    }
+
+    /// The options that name files, for another process.
+    pub fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+        let all = [
+            ("http-cert", &self.http_cert),
+            ("http-key", &self.http_key),
+            ("metrics-token-file", &self.metrics_token_file),
+        ];
+        all.into_iter()
+            .filter_map(|(name, path)| Some((name, path.as_deref()?)))
+    }
+
     fn config(&self, listen: &str, data: &Path, sources: Vec<Source>) -> Config {
         let mut config = Config::new(listen.to_owned(), data.join("http"));
         config.host_name = host::name();

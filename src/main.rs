@@ -109,6 +109,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Snapshot(args) => commands::snapshot::run(args).await,
             Command::Trash(args) => commands::trash::run(args).await,
             Command::Balance(args) => commands::balance::run(args).await,
+            Command::Changes(args) => commands::changes::run(args).await,
             Command::Policy(args) => commands::policy::run(args).await,
             Command::Lost(args) => commands::lost::run(args).await,
             Command::Fsck(args) => commands::fsck::run(args).await,

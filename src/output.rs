@@ -6,6 +6,9 @@ use crate::log::{self, note};
 use anyhow::Context;
 use comfy_table::{Table, presets};
 use std::io::{ErrorKind, Write};
+use std::os::fd::AsFd;
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
 
 /// Prints a line and flushes it. A closed pipe is not an error.
 pub fn line(text: &str) -> anyhow::Result<()> {
@@ -56,4 +59,16 @@ pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
         .load_preset(presets::UTF8_FULL_CONDENSED)
         .set_header(head.iter().map(|name| plain(name.as_ref())));
     table
+}
+
+/// Completes when stdout is a pipe whose reader has exited, which an idle subscription would not notice otherwise.
+pub async fn reader_gone() {
+    // The checked constructor would make stdout nonblocking. Nothing is written through this handle.
+    let duplicate = std::io::stdout().as_fd().try_clone_to_owned();
+    if let Ok(stdout) = duplicate.and_then(Sender::from_owned_fd_unchecked)
+        && stdout.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }

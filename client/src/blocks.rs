@@ -17,6 +17,7 @@ pub mod pipeline;
 pub mod pool;
 pub mod replica;
 mod seek;
+pub mod stripes;
 pub mod sync;
 pub mod tails;
 pub mod unsynced;

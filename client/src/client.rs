@@ -6,6 +6,7 @@
 
 mod admin;
 mod attributes;
+pub mod changes;
 mod contents;
 mod delegations;
 pub mod layer;

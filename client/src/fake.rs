@@ -100,6 +100,8 @@ pub struct State {
     pub hint: Option<String>,
     /// Hosts of NameNodes that accept connections but never reply, like a stopped process.
     pub stopped: BTreeSet<String>,
+    /// How long NameNodes hold a probe, as during an election.
+    pub probe_delay: std::time::Duration,
     /// NameNodes that refuse every handshake.
     pub refusing: BTreeMap<String, Failure>,
     /// The newest connection of each session to each NameNode, which receives the replies.

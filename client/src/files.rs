@@ -8,6 +8,7 @@ pub mod locks;
 pub mod opens;
 mod prefetch;
 pub mod read;
+mod read_reports;
 mod readahead;
 pub mod table;
 pub mod tasks;

@@ -11,6 +11,7 @@
 //! - **Attributes:** [`Client::getattr`], [`Client::setattr`], [`Client::xattrs`] and [`Client::set_xattr`].
 //! - **Locks:** [`Client::lock`], [`Client::unlock`] and [`Client::conflicting_lock`].
 //! - **Queries:** [`Client::query`], [`Client::open_query`] and [`Client::watch`].
+//! - **The change log:** [`Client::changes`] returns a [`ChangeReader`].
 //!
 //! A call fails if the cluster does not respond within [`Config::deadline`]. Time spent queued behind the client's
 //! other files, or waiting for descriptors or memory, does not count.
@@ -35,6 +36,7 @@ mod session;
 mod sync;
 mod traffic;
 
+pub use client::changes::{ChangeCursor, ChangeReader, ChangeStart};
 pub use client::layer::Client;
 pub use client::namespace::CreateFile;
 pub use client::query::{Change, Rows, Watch};
@@ -52,8 +54,9 @@ pub use metadata::setattr::SetAttr;
 pub use boomfs_io::trust::{Credentials, Keys};
 pub use boomfs_io::{Boxed, Io};
 pub use boomfs_wire::{
-    Acl, At, Attr, Caller, ClusterId, Entry, Failure, FileLock, Ino, Kind, Mode, Name, QueryMode,
-    QueryPage, QueryRequest, Seek, SetTime, StatFs, Xattr, errno,
+    Acl, At, Attr, Caller, ChangeFilter, ChangePosition, ChangeRecord, ClusterId, Entry, Failure,
+    FileLock, Ino, Kind, Mode, Name, QueryMode, QueryPage, QueryRequest, Seek, SetTime, StatFs,
+    Xattr, errno,
 };
 pub use bytes::Bytes;
 
@@ -67,8 +70,8 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use boomfs_wire::{
-    Account, Answer, Identity, Impairment, NameNodeStatus, NodeId, NodeStatus, Op, Partition,
-    ReadOp, SessionId, Status, text::unescape,
+    Account, Answer, ErasureCode, Identity, Impairment, NameNodeStatus, NodeId, NodeStatus, Op,
+    Partition, ReadOp, SessionId, Status, text::unescape,
 };
 
 // Released names.

@@ -5,6 +5,7 @@
 //! partitions. If either leads to the wrong partition, that fails with EREMOTE and changes nothing, and the client asks
 //! where the path continues.
 
+mod confined;
 pub mod layer;
 mod map;
 mod requests;

@@ -9,7 +9,8 @@ import { literal } from "./overlog.js";
 function field(value) {
   // A spreadsheet would evaluate text that starts like a formula.
   const text = typeof value === "string" ? value.replace(/^[=+\-@\t\r]/, "'$&") : literal(value);
-  return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+  // In some locales, a spreadsheet also splits cells at semicolons and tabs.
+  return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
 /** @param {Result} result */

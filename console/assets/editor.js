@@ -13,10 +13,10 @@ const MAX_SUGGESTIONS = 5;
 const columnsOf = (relation) => relation.Columns;
 
 /** @type {(relation: Row) => string} */
-const atom = (relation) =>
-  `${relation.Name}(${columnsOf(relation)
-    .map(([, name]) => name)
-    .join(", ")})`;
+const atom = (relation) => {
+  const names = columnsOf(relation).map(([, name]) => name);
+  return `${relation.Name}(${names.join(", ") || "_"})`;
+};
 
 export class Editor {
   /** @type {Row[]} */
@@ -24,7 +24,11 @@ export class Editor {
   // The text area is transparent and lies over a highlighted copy, which also gives it its height.
   #copy = h("pre", { ariaHidden: "true" });
   #suggestions = h("div", "suggestions");
-  input = h("textarea", { ariaLabel: "Query text", spellcheck: false, placeholder: "? file(Path, Ino, Size);" });
+  input = h("textarea", {
+    ariaLabel: "Query text",
+    spellcheck: false,
+    placeholder: "? entry(Path, Size: Size), Size > 1MB;",
+  });
   element = h("div", {}, h("div", "editor", this.#copy, this.input), this.#suggestions);
 
   /**

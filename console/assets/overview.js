@@ -1,6 +1,6 @@
 // The cluster health page.
 
-import { named } from "./api.js";
+import { accumulate, named, records, scope } from "./api.js";
 import { Chart } from "./chart.js";
 import { datanodeLink } from "./datanode.js";
 import { badge, bar, button, h, placeholder, update } from "./dom.js";
@@ -16,6 +16,8 @@ import { table } from "./table.js";
 /** @typedef {(topic: string, problem: string | false, tone?: string) => void} Report */
 
 const NEARLY_FULL = 0.9;
+/** The cluster is called healthy only when these have been reported. */
+const REQUIRED_TOPICS = ["capacity", "losses", "namenodes", "datanodes", "other partitions"];
 
 // These outlive the page, so that the history is still there after a visit to another one.
 const charts = {
@@ -109,7 +111,7 @@ function nodePanels(report) {
       if (dead === rows.length) report("datanodes", "No live DataNode", "bad");
       else report("datanodes", dead > 0 && `${plural(dead, "DataNode")} dead`);
       if (rows.length === 0) return [placeholder("No DataNode has joined. Start one with boomfs datanode.")];
-      return [datanodes(rows.sort((a, b) => compare([a.Live, a.Node], [b.Live, b.Node])))];
+      return [datanodes(rows.sort((a, b) => compare([a.Live, a.Host, a.Node], [b.Live, b.Host, b.Node])))];
     }),
   ];
 }
@@ -245,6 +247,13 @@ function detailPanels() {
       ["Replicas", (row) => badge(`${row.Have} of ${row.Want}`, row.Have ? "warn" : "bad")],
       ["", (row) => button("Why?", () => why(row), "link"), "action"],
     ]),
+    tablePanel("Erasure coding", named("erasure"), [
+      ["Code", (row) => printable(row.Code)],
+      ["Data", (row) => `${size(row.Bytes)} in ${plural(row.Blocks, "block")}`],
+      ["Saved", (row) => size(row.Saved), "numeric"],
+      ["Lack parts", (row) => count(row.Degraded), "numeric"],
+      ["None to spare", (row) => (row.AtRisk > 0 ? badge(count(row.AtRisk), "bad") : "0"), "numeric"],
+    ]),
     tablePanel("Clients", named("clients"), [
       ["Session", (row) => String(row.Session)],
       ["Client", (row) => printable(row.Name), "name"],
@@ -276,6 +285,33 @@ function partitionPanel(report) {
   return shown;
 }
 
+/**
+ * Reports the problems of the partitions that the panels do not show.
+ * @param {Report} report
+ * @returns {import("./api.js").Consumer}
+ */
+function otherPartitions(report) {
+  /** @type {[column: string, describe: (number: Value) => string, tone: string][]} */
+  const problems = [
+    ["Missing", (number) => plural(number, "missing block"), "bad"],
+    ["Losses", () => "Data was lost", "bad"],
+    ["UnderReplicated", (number) => plural(number, "under-replicated block"), "warn"],
+    ["Down", (number) => `${plural(number, "NameNode")} down`, "warn"],
+    ["Impaired", (number) => `${plural(number, "node")} impaired`, "warn"],
+  ];
+  const page = accumulate((result) => {
+    const others = records(result).filter(({ Partition }) => (Partition ?? scope.path) !== scope.path);
+    for (const [column, describe, tone] of problems) {
+      const affected = others.filter((row) => row[column] > 0);
+      const texts = affected.map((row) => `${describe(row[column])} in partition ${printable(row.Partition)}`);
+      report(`other ${column}`, texts.join(", "), tone);
+    }
+    report("other partitions", false);
+  });
+  const fail = () => report("other partitions", "The health of some partitions is unknown");
+  return { query: { ...named("health"), partition: undefined, tree: false }, page, fail };
+}
+
 /** @param {Context} context */
 export function overviewPage({ feed }) {
   const verdict = h("div", { className: "verdict", ariaLabel: "Health", role: "group" });
@@ -285,7 +321,7 @@ export function overviewPage({ feed }) {
   const report = (topic, problem, tone = "warn") => {
     problems.set(topic, problem ? [badge(problem, tone)] : []);
     const badges = [...problems.values()].flat();
-    const complete = ["capacity", "losses", "namenodes", "datanodes"].every((topic) => problems.has(topic));
+    const complete = REQUIRED_TOPICS.every((topic) => problems.has(topic));
     update(verdict, ...(complete && badges.length === 0 ? [badge("Healthy", "good")] : badges));
   };
   const top = chartPanels(report);
@@ -294,7 +330,7 @@ export function overviewPage({ feed }) {
     unlessEmpty,
   );
   const rest = [partitions, impaired, ...nodePanels(report), ...details, releasePanel(report), events];
-  feed.set([...top, ...rest]);
+  feed.set([...top, ...rest, otherPartitions(report)]);
   return [
     h("div", "title", h("h1", {}, "Cluster"), verdict),
     h("div", "tiles", ...top.map(({ element }) => element)),

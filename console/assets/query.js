@@ -165,7 +165,7 @@ class Results {
         const head = h("tr", {}, ...["Received", "Change", ...columns].map((name) => h("th", {}, name)));
         this.#body.replaceChildren(h("div", "scroll", h("table", {}, h("thead", {}, head), lines)));
         this.#status.replaceChildren("Newest first ", badge("live", "good"));
-        if (started) log("reconnected: changes may be missing", "warn", []);
+        if (started) log("reconnected", "warn", []);
         started = true;
       }
       for (const row of removed) log("removed", "bad", row);

@@ -6,7 +6,7 @@ import { fileLink } from "./files.js";
 import { count, printable, size, time } from "./format.js";
 import { tablePanel, unlessEmpty } from "./panel.js";
 
-/** @import { Value } from "./api.js" */
+/** @import { Row, Value } from "./api.js" */
 /** @import { Context } from "./main.js" */
 
 /** The ID that stands for the live tree. */
@@ -18,6 +18,10 @@ const TONES = { created: "good", deleted: "bad", modified: "warn", renamed: "inf
 const changesLink = (text, older, newer) =>
   h("a", { href: href("snapshots", { older: String(older), newer: String(newer) }) }, text);
 
+/** @type {(row: Row) => HTMLElement} */
+const browseLink = ({ Path, Name, Id }) =>
+  h("a", { href: href("files", { path: Path, at: String(Id), top: Path }) }, printable(Name));
+
 /** @type {(older: bigint, newer: bigint) => ReturnType<typeof tablePanel>} */
 const differences = (older, newer) =>
   tablePanel("Differences", named("differences", { older, newer }), [
@@ -25,6 +29,8 @@ const differences = (older, newer) =>
     ["Path", (row) => printable(row.Path), "name"],
     ["New path", (row) => printable(row.NewPath), "name"],
     ["Type", (row) => String(row.Kind)],
+    ["Old size", (row) => (row.Kind === "dir" || row.Change === "created" ? "" : size(row.OldSize)), "numeric"],
+    ["New size", (row) => (row.Kind === "dir" || row.Change === "deleted" ? "" : size(row.NewSize)), "numeric"],
   ]);
 
 /** @param {Context} context */
@@ -33,7 +39,7 @@ export function snapshotsPage({ feed, parameters }) {
   const id = (name) => BigInt(/^\d{1,19}$/.exec(parameters.get(name) ?? "")?.[0] ?? 0);
   const list = tablePanel("Snapshots", named("snapshots"), [
     ["Directory", (row) => fileLink(row.Path), "name"],
-    ["Name", (row) => printable(row.Name), "name"],
+    ["Name", browseLink, "name"],
     ["Created", (row) => time(row.Created)],
     ["Exclusive", (row) => size(row.Bytes), "numeric"],
     ["Changes", ({ Older, Id }) => (Older ? changesLink("Since the previous", Older, Id) : "")],

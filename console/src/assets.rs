@@ -18,7 +18,8 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "application/json": "panels.json";
     "text/javascript; charset=utf-8":
         "api.js" "chart.js" "csv.js" "dataflow.js" "datanode.js" "dom.js" "editor.js" "files.js" "format.js"
-        "main.js" "overlog.js" "overview.js" "panel.js" "proof.js" "query.js" "snapshots.js" "table.js";
+        "history.js" "main.js" "overlog.js" "overview.js" "panel.js" "proof.js" "query.js" "snapshots.js"
+        "table.js" "treemap.js";
 };
 
 pub(crate) fn routes() -> Router {

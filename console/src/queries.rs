@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 const MAX_BODY_BYTES: usize = 256 << 10;
-const MAX_QUERIES: usize = 24;
+const MAX_QUERIES: usize = 32;
 /// An idle response carries an empty object this often, so that both ends notice a broken connection.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The least pause before a query is polled or retried.

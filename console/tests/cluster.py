@@ -26,11 +26,11 @@ class Node:
 class Cluster:
     """One NameNode, three DataNodes and a mount, all removed when `cleanup` closes."""
 
-    def __init__(self, cleanup: ExitStack) -> None:
+    def __init__(self, cleanup: ExitStack, block_size: str = "64K") -> None:
         self.cleanup = cleanup
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.environment = os.environ | {"XDG_CONFIG_HOME": str(self.directory)}
-        self.run("namenode format --data nn --block-size 64K")
+        self.run(f"namenode format --data nn --block-size {block_size}")
         self.namenode = self.start(
             "namenode --data nn --listen 127.0.0.1:0 --metrics-interval 5",
             f"--metrics-queries={ROOT}/console/prometheus/queries",

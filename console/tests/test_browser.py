@@ -24,7 +24,9 @@ class BrowserTest(unittest.TestCase):
         cls.addClassCleanup(cls.browser.close)
 
     def setUp(self) -> None:
-        self.cluster = Cluster(self.enterContext(ExitStack()))
+        # Blocks of 64 KiB are too short for an erasure code.
+        block_size = "1M" if "erasure" in self.id() else "64K"
+        self.cluster = Cluster(self.enterContext(ExitStack()), block_size)
         self.page = self.browser.new_page(viewport={"width": 1360, "height": 860})
         self.addCleanup(self.page.close)
         self.proof = self.page.get_by_role("dialog", name="Proof")
@@ -113,6 +115,7 @@ class BrowserTest(unittest.TestCase):
             (self.cluster.root / "data").write_bytes(bytes(300_000))
         self.screenshot("views")
         view.get_by_role("link").click()
+        expect(self.panel("Schema")).to_contain_text("usage_per_user")
         expect(self.panel("Results")).to_contain_text("293.0 KiB")
 
     def test_the_dataflow_shows_the_load_of_its_operators(self) -> None:
@@ -141,6 +144,79 @@ class BrowserTest(unittest.TestCase):
         expect(changes.get_by_role("row", name="renamed")).to_contain_text("/<b>old")
         second.get_by_role("link", name="Until now").click()
         expect(changes.get_by_role("row", name="deleted")).to_contain_text("/new")
+        expect(changes.get_by_role("row", name="deleted")).to_contain_text("5 B")
+        self.follow("first")
+        self.follow("<b>old")
+        expect(self.panel("Attributes")).to_contain_text("5 bytes")
+        expect(self.panel("Attributes")).to_contain_text("root:root")
+        expect(self.panel("Blocks")).to_contain_text("3 of 3")
+        self.screenshot("past")
+        self.follow("Show the present")
+        expect(self.panel("Attributes")).to_contain_text("No such file")
+
+    def test_the_file_page_shows_the_history(self) -> None:
+        root = self.cluster.root
+        self.cluster.run(f"changes enable {self.cluster.find}")
+        (root / "<b>old").write_text("12345")
+        (root / "<b>old").rename(root / "new")
+        self.follow("Files")
+        self.follow("new")
+        history = self.panel("History")
+        expect(self.panel("Attributes")).to_contain_text("5 bytes")
+        history.get_by_role("button", name="Show history").click()
+        expect(history.get_by_role("row", name="create")).to_contain_text("/<b>old")
+        expect(history.get_by_role("row", name="rename")).to_contain_text("/new")
+        self.screenshot("history")
+        (root / "new").unlink()
+        expect(self.panel("Attributes")).to_contain_text("No such file")
+        history.get_by_role("button", name="Show history").click()
+        expect(history.get_by_role("row", name="delete")).to_contain_text("root")
+
+    def test_the_treemap_has_areas_in_proportion_to_sizes(self) -> None:
+        sizes = {"a/f": 5000, "b/c/f": 2500, "d/f": 1000, "e/f": 500, "top": 1000}
+        for path, size in sizes.items():
+            (self.cluster.root / path).parent.mkdir(parents=True, exist_ok=True)
+            (self.cluster.root / path).write_bytes(bytes(size))
+        self.follow("Files")
+        expect(self.panel("Space usage")).to_contain_text("9.8 KiB")
+        tiles = self.panel("Space map").locator(".treemap > *")
+        expect(tiles.locator("span.muted")).to_have_text(
+            ["4.9 KiB", "2.4 KiB", "1000 B", "500 B", "1000 B"]
+        )
+        shares = tiles.evaluate_all(
+            """tiles => tiles.map(tile => tile.offsetWidth * tile.offsetHeight
+                / tile.parentNode.offsetWidth / tile.parentNode.offsetHeight)"""
+        )
+        for share, size in zip(shares, sizes.values(), strict=True):
+            self.assertAlmostEqual(share, size / 10_000, delta=0.01)
+        self.screenshot("treemap")
+        tiles.nth(1).click()
+        expect(tiles).to_have_text(["c2.4 KiB"])
+
+    def test_erasure_coding_shows_its_saving_and_its_risk(self) -> None:
+        (self.cluster.directory / "large").write_bytes(b"x" * (1 << 20))
+        self.cluster.run(f"fs {self.cluster.find} put large /large")
+        self.cluster.run(f"fs {self.cluster.find} setec --wait 2+1 /")
+        cells = self.panel("Erasure coding").get_by_role("cell")
+        shown = ["2+1", "1.0 MiB in 1 block", "1.5 MiB"]
+        expect(cells).to_have_text([*shown, "0", "0"])
+        self.cluster.datanodes[0].process.kill()
+        expect(cells).to_have_text([*shown, "1", "1"])
+        self.follow("/large")
+        expect(self.panel("Blocks")).to_contain_text("1 of 2erasure-coded")
+
+    def test_health_covers_the_other_partitions(self) -> None:
+        self.cluster.add_partition("logs")
+        with (self.cluster.root / "logs/file").open("wb", buffering=0) as file:
+            file.write(b"data")
+            os.fsync(file)
+        expect(self.panel("Partitions")).to_contain_text("/logs")
+        expect(self.page.get_by_label("Health")).to_have_text("Healthy")
+        for datanode in self.cluster.datanodes:
+            datanode.process.kill()
+        expect(self.page.get_by_label("Health")).to_contain_text(
+            "1 missing block in partition /logs"
+        )
 
     def test_new_files_appear_as_text_and_in_pages(self) -> None:
         self.follow("Files")
@@ -244,14 +320,14 @@ class BrowserTest(unittest.TestCase):
         expect(self.proof).to_contain_text("derived")
         self.page.keyboard.press("Escape")
         results = self.run_query(
-            "? n(Bytes: sum<S>, Text: '=1,2') :- file(_, _, S), S != 0644;"
+            "? n(Bytes: sum<S>, Text: '=1;2') :- file(_, _, S), S != 0644;"
         )
         expect(results.locator("tbody td").first).to_have_text("13 B")
         expect(results.get_by_role("alert")).to_contain_text("0o644")
         with self.page.expect_download() as download:
             results.get_by_role("button", name="Download CSV").click()
         self.assertEqual(
-            download.value.path().read_bytes(), b'Bytes,Text\r\n13,"\'=1,2"\r\n'
+            download.value.path().read_bytes(), b'Bytes,Text\r\n13,"\'=1;2"\r\n'
         )
         self.follow("Files")
         expect(self.panel("Largest subdirectories")).to_contain_text("1 file, 10 B")

@@ -146,6 +146,12 @@ impl Authorizer {
                 grant,
                 ..
             }
+            | ToDataNode::ReadCoded {
+                block,
+                generation,
+                grant,
+                ..
+            }
             | ToDataNode::Seek {
                 block,
                 generation,
@@ -211,6 +217,7 @@ impl Authorizer {
             ToDataNode::Read { grant, .. }
             | ToDataNode::CountHoles { grant, .. }
             | ToDataNode::ReadChunks { grant, .. }
+            | ToDataNode::ReadCoded { grant, .. }
             | ToDataNode::Seek { grant, .. }
             | ToDataNode::Copy { grant, .. }
             | ToDataNode::Clone { grant, .. }

@@ -2,6 +2,7 @@
 
 use crate::block_tokens::Authorizer;
 use crate::body::Body;
+use crate::coding_queue::CodingQueue;
 use crate::downstream::{Downstream, IdlePool};
 use crate::errno::{EAGAIN, EHOSTUNREACH, EINVAL, ETIMEDOUT, Res, fail};
 use crate::metrics::Metrics;
@@ -14,8 +15,12 @@ use crate::read_rates::ReadRates;
 use crate::reporter::Reporter;
 use crate::scrub::{self, Scrubber};
 use crate::store::Store;
+use crate::stripe_cache::StripeCache;
 use boomfs_io::{DiskProbe, Io, PeerAuth, watch};
-use boomfs_wire::{BlockId, ClusterId, DiskState, FromDataNode, NodeAddr, NodeId, ToDataNode};
+use boomfs_wire::{
+    BlockId, ClusterId, DiskState, FromDataNode, NodeAddr, NodeId, ToDataNode, ToNameNode,
+};
+use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -78,6 +83,12 @@ pub(crate) struct Context {
     pub measuring: tokio::sync::Mutex<()>,
     /// The last result in bytes per second, or 0.
     pub link_rate: AtomicU64,
+    /// The advertised `host:port`.
+    pub address: String,
+    pub stripes: StripeCache,
+    pub coding: CodingQueue,
+    /// [`ToNameNode::Labels`], if the DataNode has any.
+    pub labels: Mutex<Option<ToNameNode>>,
 }
 
 impl Context {
@@ -88,12 +99,17 @@ impl Context {
         reporter: Arc<Reporter>,
         scrubber: Scrubber,
         clear_data: bool,
+        address: String,
     ) -> Context {
         Context {
             disk_probe: DiskProbe::start(&io, store.shared().names.lock()),
             network: Arc::new(NetworkMeter::new(io.clone())),
             measuring: tokio::sync::Mutex::new(()),
             link_rate: AtomicU64::new(0),
+            address,
+            stripes: StripeCache::default(),
+            coding: CodingQueue::default(),
+            labels: Mutex::default(),
             io,
             store,
             metrics,
@@ -129,17 +145,17 @@ impl Context {
         message: &ToDataNode,
         body: &Body,
         left: Duration,
-    ) -> Res<FromDataNode> {
+    ) -> Res<(FromDataNode, Bytes)> {
         let io = &self.io;
         let mut answer = Err(fail(EHOSTUNREACH, "no idle connection is available"));
         let mut kept = self.idle.take(io, peer);
         if let Some(downstream) = &mut kept {
-            answer = downstream.ask(io, message, body, left).await;
+            answer = downstream.exchange(io, message, body, left).await;
         }
         // The pooled connection may be dead.
         if matches!(&answer, Err(e) if e.errno == EHOSTUNREACH) {
             let mut new = self.connect(peer, left).await?;
-            answer = new.ask(io, message, body, left).await;
+            answer = new.exchange(io, message, body, left).await;
             kept = Some(new);
         }
         let is_of_use = !matches!(&answer, Err(e) if matches!(e.errno, EHOSTUNREACH | ETIMEDOUT));

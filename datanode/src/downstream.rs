@@ -1,4 +1,4 @@
-//! Connections for writing replicas to other DataNodes.
+//! Connections to other DataNodes.
 
 mod idle;
 
@@ -7,6 +7,7 @@ use crate::errno::{EHOSTUNREACH, ETIMEDOUT, Res, fail};
 use boomfs_io::{Io, Meter, ReadHalf, WriteHalf};
 use boomfs_wire::frame::{FrameError, encode_message, read_message, write_flushed, write_message};
 use boomfs_wire::{Failure, FromDataNode, NodeAddr, ToDataNode, role};
+use bytes::Bytes;
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -88,12 +89,23 @@ impl Downstream {
         body: &Body,
         limit: Duration,
     ) -> Res<FromDataNode> {
+        Ok(self.exchange(io, message, body, limit).await?.0)
+    }
+
+    /// Like [`Downstream::ask`], and also returns the body of the reply.
+    pub async fn exchange(
+        &mut self,
+        io: &Io,
+        message: &ToDataNode,
+        body: &Body,
+        limit: Duration,
+    ) -> Res<(FromDataNode, Bytes)> {
         let (sent, received) = (
             self.sender.send(message, body),
-            self.receiver.receive(io, body, limit),
+            self.receiver.receive_with_body(io, body, limit),
         );
         match tokio::try_join!(biased; sent, received)? {
-            ((), FromDataNode::Failed(failure)) => Err(failure),
+            ((), (FromDataNode::Failed(failure), _)) => Err(failure),
             ((), answer) => Ok(answer),
         }
     }
@@ -124,6 +136,15 @@ impl Receiver {
     /// Waits for the answer to the request with this body, until the connection has been idle for `limit`. The time in
     /// which the body arrives here does not count.
     pub async fn receive(&mut self, io: &Io, body: &Body, limit: Duration) -> Res<FromDataNode> {
+        Ok(self.receive_with_body(io, body, limit).await?.0)
+    }
+
+    async fn receive_with_body(
+        &mut self,
+        io: &Io,
+        body: &Body,
+        limit: Duration,
+    ) -> Res<(FromDataNode, Bytes)> {
         body.whole().await.map_err(|e| broken(&self.node, e))?;
         let meter = self.reader.get_ref().meter();
         loop {
@@ -137,7 +158,7 @@ impl Receiver {
             })?;
             match read.map_err(|e| broken(&self.node, e))? {
                 Some((FromDataNode::Progress, _)) => body.note_progress(io.mono_ns()),
-                Some((answer, _)) => return Ok(answer),
+                Some((answer, data)) => return Ok((answer, data)),
                 None => return Err(broken(&self.node, "it closed the connection")),
             }
         }

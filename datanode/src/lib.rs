@@ -5,6 +5,7 @@
 //! * `server` handles [`boomfs_wire::ToDataNode`]: write pipelines and verified reads.
 //! * `downstream` connects to the next DataNode in a pipeline.
 //! * `block_tokens` verifies block access tokens.
+//! * `erasure` reads erasure-coded blocks, and writes and rebuilds their parts.
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `namenodes` learns the NameNodes of the root partition, and `root_links` keeps links to them.
@@ -20,8 +21,10 @@
 
 mod block_tokens;
 mod body;
+mod coding_queue;
 mod context;
 mod downstream;
+mod erasure;
 mod errno;
 mod error;
 mod link;
@@ -33,7 +36,9 @@ mod mutex;
 mod namenodes;
 mod network_meter;
 mod node;
+mod outgoing_copy;
 mod pacer;
+mod part_label;
 mod partition_links;
 mod partitions;
 mod quarantine;
@@ -44,6 +49,7 @@ mod root_links;
 mod scrub;
 mod server;
 mod store;
+mod stripe_cache;
 
 #[doc(hidden)]
 pub use {

@@ -4,12 +4,15 @@ mod copy;
 mod ended;
 mod fence;
 mod measure;
+mod restore;
 mod sync;
 mod throughput;
 
 use crate::context::Context;
+use crate::erasure;
 use crate::error::Error;
 use crate::metrics::{add, count};
+use crate::mutex::lock;
 use crate::reporter::{Batch, Change, Queue};
 use crate::store::detached;
 use boomfs_io::{ReadHalf, WriteHalf, watch};
@@ -285,10 +288,14 @@ impl Link {
         let mut last_sent = None;
         let mut sent_load = [const { None }; 5];
         let mut meter = ThroughputMeter::new(&self.context.store.shared().metrics, io.mono_ns());
-        let mut sent_partitions = None;
+        let (mut sent_partitions, mut sent_labels) = (None, None);
         self.send(writer, &ToNameNode::release()).await?;
         self.report_partitions(writer, &mut sent_partitions).await?;
         loop {
+            let labels = lock(&self.context.labels).clone();
+            if let Some(labels) = labels.filter(|labels| sent_labels.as_ref() != Some(labels)) {
+                self.send(writer, sent_labels.insert(labels)).await?;
+            }
             let mut batch = queue.take();
             let now = io.mono_ns();
             let due = full_at
@@ -301,9 +308,8 @@ impl Link {
                 self.changes(writer, &batch).await?;
             }
             queue.sent(batch.number);
-            for positions in batch.positions.chunks(REPORT_BATCH).map(<[_]>::to_vec) {
-                self.send(writer, &ToNameNode::Positions { positions })
-                    .await?;
+            for message in &batch.messages {
+                self.send(writer, message).await?;
             }
             if let Some(number) = batch.synced {
                 self.send(writer, &ToNameNode::Flushed { number }).await?;
@@ -480,6 +486,10 @@ async fn read_orders(
                 let _ = syncs.try_send(number);
                 continue;
             }
+            FromNameNode::Stripe { block, located } => {
+                context.stripes.receive_reply(block, &located);
+                continue;
+            }
             FromNameNode::MeasureLink { peers } => {
                 boomfs_io::spawn(measure::measure(context.clone(), peers));
                 continue;
@@ -581,6 +591,9 @@ impl Orders {
             Order::NotePositions { positions } => {
                 positions.iter().map(|at| at.block).find(is_foreign)
             }
+            Order::Code { id, located, .. } => {
+                [*id, located.stripe.block].into_iter().find(is_foreign)
+            }
             Order::ReportPositions => None,
         };
         if let Some(block) = foreign {
@@ -618,10 +631,12 @@ impl Orders {
             Order::NotePositions { positions } => {
                 self.context.store.note_positions(&positions).await
             }
-            Order::ReportPositions => match self.context.store.positions(partition).await {
-                Ok(positions) => self.queue.report_positions(positions),
-                Err(e) => tracing::error!("cannot read the positions of blocks for a restore: {e}"),
-            },
+            Order::ReportPositions => {
+                boomfs_io::spawn(restore::report(self.context.clone(), self.queue.clone()));
+            }
+            Order::Code { id, task, located } => {
+                erasure::start_job(&self.context, id, task, located)
+            }
             Order::Fence { blocks } => {
                 // Concurrently, so that the replicas share a sync of the journal.
                 for (block, generation, least, length) in blocks {

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::error::Error;
 use crate::metrics::Metrics;
+use crate::mutex::lock;
 use crate::partition_links::PartitionLinks;
 use crate::reporter::Reporter;
 use crate::root_links::RootLinks;
@@ -10,7 +11,7 @@ use crate::scrub::{self, Scrub, Scrubber};
 use crate::store::{Options, Store};
 use crate::{link, quarantine, revocations, server};
 use boomfs_io::{Boxed, Io, watch};
-use boomfs_wire::{ClusterId, NodeId, ReplicaInfo, Site};
+use boomfs_wire::{ClusterId, NodeId, ReplicaInfo, Site, ToNameNode};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,6 +115,7 @@ impl DataNode {
             reporter,
             scrubber,
             config.clear_data,
+            addr.clone(),
         ));
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
@@ -185,6 +187,11 @@ impl DataNode {
     /// default is 128 MiB.
     pub fn set_copy_rate(&self, rate: u64) {
         self.context.copy_pacer.set_rate(rate);
+    }
+
+    /// Sets the storage class, and whether the parts of a stripe may share the DataNode's host without limit.
+    pub fn set_labels(&self, class: Option<String>, is_own_host: bool) {
+        *lock(&self.context.labels) = Some(ToNameNode::Labels { class, is_own_host });
     }
 
     /// The node's counters.

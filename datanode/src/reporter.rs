@@ -2,7 +2,7 @@
 
 use crate::mutex::lock;
 use boomfs_io::{Io, watch};
-use boomfs_wire::{BlockId, BlockPosition, ReplicaInfo};
+use boomfs_wire::{BlockId, ReplicaInfo, ToNameNode};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,7 +29,8 @@ struct Waiting {
     added: u64,
     /// The request for a sync that is to be answered.
     synced: Option<u64>,
-    positions: Vec<BlockPosition>,
+    /// Sent after the changes.
+    messages: Vec<ToNameNode>,
 }
 
 /// Unsent changes for one NameNode.
@@ -59,7 +60,7 @@ pub(crate) struct Batch {
     pub number: u64,
     /// The request for a sync that is to be answered.
     pub synced: Option<u64>,
-    pub positions: Vec<BlockPosition>,
+    pub messages: Vec<ToNameNode>,
 }
 
 impl Queue {
@@ -109,7 +110,7 @@ impl Queue {
             full: std::mem::take(&mut w.overflow),
             number: w.added,
             synced: w.synced.take(),
-            positions: std::mem::take(&mut w.positions),
+            messages: std::mem::take(&mut w.messages),
         }
     }
 
@@ -135,9 +136,11 @@ impl Queue {
         });
     }
 
-    pub fn report_positions(&self, positions: Vec<BlockPosition>) {
+    /// Sends a message after the changes so far.
+    pub fn send(&self, message: ToNameNode) {
         let mut w = self.lock();
-        (w.positions, w.urgent) = (positions, true);
+        w.messages.push(message);
+        w.urgent = true;
         self.wake.notify_one();
     }
 
@@ -213,6 +216,15 @@ impl Reporter {
     /// Reports a change immediately.
     pub fn changed_now(&self, info: ReplicaInfo) -> Ticket {
         self.put(info.block, Change::There(info), true)
+    }
+
+    /// Sends a message to the leader of a block's partition, if one is connected.
+    pub fn tell_leader(&self, block: BlockId, message: &ToNameNode) {
+        let all = self.lock();
+        let queues = all.get(&block.partition()).into_iter().flatten();
+        queues
+            .filter(|queue| queue.leads())
+            .for_each(|queue| queue.send(message.clone()));
     }
 
     /// Reports a deletion immediately.

@@ -306,7 +306,15 @@ mod tests {
         let store = Store::open(io, options, &metrics, &reporter, failure).await;
         let scrubber = Scrubber::open(io, data, HOW, &metrics).await;
         let store = store.unwrap();
-        let context = Context::new(io.clone(), store, metrics, reporter, scrubber, false);
+        let context = Context::new(
+            io.clone(),
+            store,
+            metrics,
+            reporter,
+            scrubber,
+            false,
+            String::new(),
+        );
         Arc::new(context)
     }
 

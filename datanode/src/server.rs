@@ -1,5 +1,6 @@
 //! The block server for clients and other DataNodes.
 
+mod coded;
 mod intake;
 mod new_blocks;
 mod pipeline;
@@ -280,8 +281,9 @@ impl Connection {
             body,
             slot: _slot,
         } = request;
+        let is_current = replies.reports_progress;
         match replies
-            .during(&body, outlined(|| self.handle(message, &body)))
+            .during(&body, outlined(|| self.handle(message, &body, is_current)))
             .await?
         {
             Some((answer, body)) => replies.send(&answer, &body).await,
@@ -289,13 +291,33 @@ impl Connection {
         }
     }
 
-    async fn handle(&mut self, message: ToDataNode, body: &Body) -> Option<(FromDataNode, Bytes)> {
+    /// `is_current`: the peer has release 0.3.0 or a later one.
+    async fn handle(
+        &mut self,
+        message: ToDataNode,
+        body: &Body,
+        is_current: bool,
+    ) -> Option<(FromDataNode, Bytes)> {
         if let Err(failure) = self.may(&message).await {
             let is_answered = !matches!(message, ToDataNode::Suspect { .. });
             return is_answered.then(|| plain(FromDataNode::Failed(failure)));
         }
+        if self.context.store.has_parts() {
+            let answer = outlined(|| coded::answer(&self.context, &message, is_current)).await;
+            if let Some(answer) = answer.transpose() {
+                return Some(answer.unwrap_or_else(|failure| plain(FromDataNode::Failed(failure))));
+            }
+        }
         let done = match message {
-            ToDataNode::Read {
+            ToDataNode::ReadCoded {
+                cluster,
+                block,
+                generation,
+                offset,
+                length,
+                ..
+            }
+            | ToDataNode::Read {
                 cluster,
                 block,
                 generation,
@@ -437,14 +459,7 @@ impl Connection {
         short_circuit: bool,
     ) -> Res<Chunks> {
         self.context.check_cluster(cluster).await?;
-        if length > MAX_READ {
-            return Err(fail(
-                EINVAL,
-                format!(
-                    "block {block}: a read of {length} bytes exceeds the limit of {MAX_READ} bytes"
-                ),
-            ));
-        }
+        coded::check_length(block, length)?;
         let replica = self.context.store.get(block)?;
         let work = async move {
             replica

@@ -13,6 +13,7 @@ mod journal;
 mod layout;
 mod new_blocks;
 mod packing;
+mod parts;
 mod positions;
 mod recheck;
 mod recover;

@@ -3,6 +3,7 @@
 mod checks;
 mod injector;
 mod lineage;
+mod load;
 mod partition;
 mod upgrade;
 
@@ -15,28 +16,25 @@ pub use crate::{report::failovers, workload::OPERATION_TIMEOUT as OPERATION};
 pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
-use crate::application::Running;
 use crate::cluster::Cluster;
 use crate::hosts::Links;
-use crate::mounted::Mount;
 use crate::preload::PreloadedFiles;
 use crate::random::Random;
 use crate::report::{Loss, Report};
 use crate::target::Target;
 use crate::tool::require_root;
 use crate::work_dir::WorkDir;
-use crate::workload::{OpMix, Shared, work};
-use crate::{Engines, digests, hdfs, leaders};
+use crate::workload::Shared;
+use crate::{Engines, leaders};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
-use checks::gather;
-use injector::{FaultInjector, GATEWAYS, MOUNT_HOST};
+use checks::{compare_digests, gather};
+use injector::{FaultInjector, GATEWAYS};
+use load::Load;
 use std::pin::Pin;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::task::JoinHandle;
 
 /// Runs a drill and passes messages to `progress`. If `stop` completes, undoes active faults and ends early.
 ///
@@ -185,6 +183,34 @@ impl Script<'_> {
             _ => Ok(()),
         }
     }
+
+    /// The scenario in the report, unless the fault plan names it.
+    fn name(self) -> Option<&'static str> {
+        match self {
+            Script::FaultPlan => None,
+            Script::Lineage(_) => Some(LINEAGE),
+            Script::KillPartition(_) => Some(KILL_PARTITION),
+            Script::Upgrade(_) => Some(UPGRADE),
+        }
+    }
+
+    /// Injects the faults. Returns the losses that the script finds itself.
+    async fn inject(
+        self,
+        settings: &Settings,
+        injector: &mut FaultInjector,
+        progress: &mut Progress<'_>,
+    ) -> Result<Vec<Loss>> {
+        let injected = match self {
+            Script::Lineage(rounds) => return injector.follow_lineage(rounds, progress).await,
+            Script::KillPartition(rounds) => {
+                return injector.kill_partition(settings, rounds, progress).await;
+            }
+            Script::FaultPlan => injector.go(&settings.course, progress).await,
+            Script::Upgrade(to) => injector.upgrade(&settings.plan.binary, to, progress).await,
+        };
+        injected.map(|()| Vec::new())
+    }
 }
 
 /// A future that stays on its thread.
@@ -229,171 +255,90 @@ async fn drive(
         addrs.len(),
         settings.clients
     ));
-    let (work_dir, preloaded) = unless_stopped(stop.as_mut(), async {
-        let work_dir = WorkDir::make(io.clone(), addrs.clone()).await?;
-        if settings.mount || options.application.is_some() {
-            work_dir.take_ownership(io.clone(), addrs.clone()).await?;
-        }
-        let preloaded =
-            PreloadedFiles::make(io.clone(), addrs.clone(), work_dir.ino, settings.files).await?;
-        Ok((work_dir, preloaded))
-    })
-    .await?;
+    let mounts = settings.mount || options.application.is_some();
+    let preparing = prepare(&io, &addrs, mounts, settings);
+    let (work_dir, preloaded) = unless_stopped(stop.as_mut(), preparing).await?;
     let shared = Arc::new(Shared::new(io, settings.pause, live > 0, work_dir.ino));
-    let mut running = None;
-    if let Some(application) = options.application {
-        let boomfs = [
-            mount_command(settings, &mut target)?,
-            mount_command(settings, &mut target)?,
-        ];
-        let directories = (settings.plan.folder.as_path(), work_dir.name.as_str());
-        running = Some(
-            Running::start(
-                application,
-                shared.clone(),
-                (boomfs, addrs.clone()),
-                directories,
-            )
-            .await?,
-        );
-    }
-    let mut clients: Vec<_> = (0..=settings.clients)
-        .map(|number| {
-            let mix = match number {
-                0 => OpMix::Reads,
-                _ => OpMix::Changes,
-            };
-            boomfs_io::spawn(work(shared.clone(), addrs.clone(), number, mix))
-        })
-        .collect();
-    let gateways = target.gateways();
-    if !gateways.is_empty() {
-        let credential = hdfs::credential(&shared.io, addrs.clone()).await?;
-        let path = format!("/{}/hdfs-pipeline", work_dir.name);
-        hdfs::await_full_pipelines(&shared.io, &gateways, &credential, &path).await?;
-        for number in 1..=settings.clients {
-            let dir = format!("/{}/hdfs-{number}", work_dir.name);
-            clients.push(boomfs_io::spawn(hdfs::work(
-                shared.clone(),
-                gateways.clone(),
-                credential.clone(),
-                dir,
-            )));
-        }
-    }
-    let mounted = match settings.mount {
-        true => Some(start_mounted(settings, &shared, &mut target, &work_dir.name).await?),
-        false => None,
-    };
+    let (application, name) = (options.application, &work_dir.name);
+    let mut load = Load::start(settings, application, &shared, &mut target, name).await?;
     let mut injector = FaultInjector {
         shared: shared.clone(),
         target,
         random: Random::new(seed),
-        application: running.as_ref().map(|running| running.driver.clone()),
+        application: load.application(),
         faults: Vec::new(),
         done_ns: 0,
     };
     let terms = boomfs_io::spawn(leaders::watch(shared.clone(), addrs.clone()));
-    let mut losses = Vec::new();
-    let injected = unless_stopped(stop.as_mut(), async {
-        match script {
-            Script::FaultPlan => injector.go(&settings.course, &mut progress).await?,
-            Script::Lineage(rounds) => {
-                losses = injector.follow_lineage(rounds, &mut progress).await?
-            }
-            Script::KillPartition(rounds) => {
-                losses = injector
-                    .kill_partition(settings, rounds, &mut progress)
-                    .await?
-            }
-            Script::Upgrade(to) => {
-                injector
-                    .upgrade(&settings.plan.binary, to, &mut progress)
-                    .await?
-            }
-        }
-        Ok(())
-    })
-    .await;
+    let injecting = script.inject(settings, &mut injector, &mut progress);
+    let injected = unless_stopped(stop.as_mut(), injecting).await;
     shared.stop.store(true, Ordering::Relaxed);
-    if let Err(why) = injected {
-        for why in injector.target.mend() {
-            progress(&format!(
-                "cannot undo a fault; restore the node manually: {why:#}"
-            ));
+    let mut losses = match injected {
+        Ok(losses) => losses,
+        Err(why) => {
+            undo_faults(&mut injector.target, &mut progress);
+            load.abort().await;
+            return Err(why);
         }
-        clients.iter().for_each(JoinHandle::abort);
-        drop(running);
-        if let Some((mount, worker)) = mounted {
-            mount.give_up();
-            // The worker's error is expected after the mount was killed.
-            let _ = worker.await;
-        }
-        return Err(why);
-    }
-    if let Some((_mount, worker)) = mounted
-        && let Err(why) = worker
-            .await
-            .context("the mount workload terminated unexpectedly")?
-    {
-        losses.push(Loss::of_error("mount workload", &why));
-    }
-    let mut application = None;
-    if let Some(running) = running {
-        progress("waiting for the application");
-        application = Some(unless_stopped(stop.as_mut(), running.finish()).await?);
-    }
-    let gathered = gather(&shared, &addrs, clients);
-    let (directories, unread) = unless_stopped(stop.as_mut(), gathered).await?;
-    losses.extend(unread);
-    progress(&format!("checking {} directories", directories.len()));
-    losses.extend(broken(&directories));
-    let files = preloaded.losses(shared.io.clone(), addrs.clone());
-    losses.extend(unless_stopped(stop.as_mut(), files).await?);
+    };
+    losses.extend(load.finish_mounted().await?);
+    let checking = async {
+        let application = load.finish_application(&mut progress).await?;
+        let (directories, unread) = gather(&shared, &addrs, load.clients).await?;
+        losses.extend(unread);
+        progress(&format!("checking {} directories", directories.len()));
+        losses.extend(broken(&directories));
+        losses.extend(preloaded.losses(shared.io.clone(), addrs.clone()).await?);
+        let digests = compare_digests(&shared.io, &injector.target, &mut losses).await;
+        Ok((application, directories, digests))
+    };
+    let (application, directories, digests) = unless_stopped(stop.as_mut(), checking).await?;
     if settings.given.is_some() {
         match losses.is_empty() && application.as_ref().is_none_or(|done| done.has_passed()) {
             true => work_dir.remove(shared.io.clone(), addrs.clone()).await?,
-            false => progress(&format!(
-                "the drill's files were kept in /{}",
-                work_dir.name
-            )),
+            false => progress(&format!("the drill's files were kept in /{name}")),
         }
     }
-    let mut compared = Vec::new();
-    if let Target::Own(cluster) = &injector.target {
-        for (partition, addrs) in (0..).zip([cluster.addrs(), cluster.partition_addrs()]) {
-            let comparing = async { Ok(digests::compare(&shared.io, partition, &addrs).await) };
-            match unless_stopped(stop.as_mut(), comparing).await? {
-                Ok(comparison) => compared.extend(comparison),
-                Err(why) => losses.push(Loss::of_error("replicated state", &why)),
-            }
-        }
-    }
-    let all = directories.into_values().flatten();
-    let mut report = Report::new(
-        settings,
-        (addrs.len(), live),
-        all.collect(),
-        injector.faults,
-        losses,
-        &shared,
-    );
+    let (nodes, all) = ((addrs.len(), live), directories.into_values().flatten());
+    let faults = injector.faults;
+    let mut report = Report::new(settings, nodes, all.collect(), faults, losses, &shared);
     report.application = application;
     report.seed = Some(seed);
     report.max_failover_ms = options.max_failover.map(|limit| limit.as_secs_f64() * 1e3);
-    report.digests = compared;
+    report.digests = digests;
     let (terms, steps) = terms
         .await
         .context("the leader probe terminated unexpectedly")?;
     report.leaders = terms;
     report.explain_failovers(&steps);
-    match script {
-        Script::FaultPlan => {}
-        Script::Lineage(_) => report.scenario = LINEAGE.to_owned(),
-        Script::KillPartition(_) => report.scenario = KILL_PARTITION.to_owned(),
-        Script::Upgrade(_) => report.scenario = UPGRADE.to_owned(),
+    if let Some(name) = script.name() {
+        name.clone_into(&mut report.scenario);
     }
     Ok(report)
+}
+
+/// Creates the working directory and its preloaded files.
+async fn prepare(
+    io: &Io,
+    addrs: &[String],
+    mounts: bool,
+    settings: &Settings,
+) -> Result<(WorkDir, PreloadedFiles)> {
+    let work_dir = WorkDir::make(io.clone(), addrs.to_vec()).await?;
+    if mounts {
+        work_dir.take_ownership(io.clone(), addrs.to_vec()).await?;
+    }
+    let preloaded = PreloadedFiles::make(io.clone(), addrs.to_vec(), work_dir.ino, settings.files);
+    let preloaded = preloaded.await?;
+    Ok((work_dir, preloaded))
+}
+
+fn undo_faults(target: &mut Target, progress: &mut Progress<'_>) {
+    for why in target.mend() {
+        progress(&format!(
+            "cannot undo a fault; restore the node manually: {why:#}"
+        ));
+    }
 }
 
 /// Runs `act`, cancelling it if `stop` completes first.
@@ -448,28 +393,4 @@ async fn data_nodes(io: &Io, addrs: &[String], target: &Target) -> Result<usize>
     let status = client.status().await;
     client.close().await?;
     Ok(status?.nodes.iter().filter(|d| d.live).count())
-}
-
-/// A `boomfs` command on the host of the mounts.
-fn mount_command(settings: &Settings, target: &mut Target) -> Result<Command> {
-    match target {
-        Target::Own(cluster) => cluster.client_command(MOUNT_HOST),
-        Target::Given(_) => Ok(settings.plan.command()),
-    }
-}
-
-async fn start_mounted(
-    settings: &Settings,
-    shared: &Arc<Shared>,
-    target: &mut Target,
-    work_dir: &str,
-) -> Result<(Arc<Mount>, JoinHandle<Result<()>>)> {
-    let boomfs = mount_command(settings, target)?;
-    let (addrs, place) = (target.addrs(), settings.plan.folder.join("mount"));
-    let start = move || Mount::start(boomfs, &place, &addrs);
-    let mount = tokio::task::spawn_blocking(start).await;
-    let mount = Arc::new(mount.context("cannot start the mount")??);
-    let (worker, shared, work_dir) = (mount.clone(), shared.clone(), work_dir.to_owned());
-    let work = tokio::task::spawn_blocking(move || worker.work(&work_dir, &shared));
-    Ok((mount, work))
 }

@@ -2,8 +2,8 @@
 //!
 //! The same code drives real processes ([`run_processes`]) and the simulator, through the traits of [`testbed`]. A run
 //! is a series of rounds. Each injects one fault (`faults.rs`) while clients work (`workload.rs`) and an administrator
-//! changes settings (`admin.rs`), undoes it, and compares every file with the model (`audit.rs`). A new feature is a
-//! row in the table of one of the first three files.
+//! changes settings (`admin.rs`), undoes it, and compares every file with the model (`audit.rs`) and the tree with the
+//! change log (`changes.rs`). A new feature is a row in the table of one of the first three files.
 //!
 //! **Invariant:** the only excuse for unreadable synced data is a fault that destroyed its last replica (`disks.rs`).
 //! Nothing excuses wrong or outdated data.
@@ -17,6 +17,7 @@
 
 mod admin;
 mod audit;
+mod changes;
 mod disks;
 mod faults;
 mod fuse;
@@ -36,6 +37,7 @@ use crate::digests::Comparison;
 use crate::hosts::Links;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Client, Config};
+use changes::Consumer;
 use faults::{FAULTS, Fault, PARTIAL_FAULTS};
 use processes::Processes;
 use run::{ADMIN, CLIENTS, DATANODES, PARTITION_DIR, QUOTA_DIR, Run, TOP_DIRS, at};
@@ -169,7 +171,8 @@ pub async fn run_processes(
 pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Task<'a, Summary> {
     Box::pin(async move {
         let faults = chosen(&settings.faults, testbed.has_hosts())?;
-        let run = set_up(testbed, settings).await;
+        let consumer = Consumer::default();
+        let run = set_up(testbed, settings, &consumer).await;
         let run = run.context("cannot set up the cluster")?;
         let (started, mut deck) = (run.now(), Vec::new());
         for round in 1.. {
@@ -187,8 +190,13 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
             let (name, inject) = deck.swap_remove(run.below(deck.len()));
             testbed.tell(&format!("round {round}: {name}"));
             let done = async {
-                inject(&run).await?;
-                audit::after_round(&run).await
+                tokio::select! {
+                    biased;
+                    injected = inject(&run) => injected?,
+                    why = changes::follow(&run, &consumer) => return Err(why),
+                }
+                audit::after_round(&run).await?;
+                changes::verify(&run, &consumer, name.starts_with("restore")).await
             };
             done.await
                 .with_context(|| format!("round {round} ({name})"))?;
@@ -228,7 +236,11 @@ fn chosen(names: &[String], has_hosts: bool) -> Result<Vec<Fault>> {
 }
 
 /// Starts two partitions, the DataNodes and the clients, and writes the first files.
-async fn set_up<'a>(testbed: &'a dyn Testbed, settings: &Settings) -> Result<Run<'a>> {
+async fn set_up<'a>(
+    testbed: &'a dyn Testbed,
+    settings: &Settings,
+    consumer: &Consumer,
+) -> Result<Run<'a>> {
     let [root, other] = [0, 1].map(|partition| Node::NameNode { partition, slot: 0 });
     testbed.format(settings.replication).await?;
     testbed.start(root, Vec::new()).await?;
@@ -238,6 +250,7 @@ async fn set_up<'a>(testbed: &'a dyn Testbed, settings: &Settings) -> Result<Run
     let run = Run::new(testbed, io, settings.seed, admin.clone());
     run.namenodes.borrow_mut().extend([root, other]);
 
+    changes::enable(&run, consumer).await?;
     for dir in TOP_DIRS {
         admin.mkdir(&ADMIN, &at(dir), 0o777).await?;
     }

@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 /// How long to wait for remaining output after the process exits.
 const LAST_LINES: Duration = Duration::from_secs(1);
 
+/// The longest wait for a process to stop. One that waits for a hung disk cannot.
+const STOP_DELAY: Duration = Duration::from_secs(10);
+
 /// Lines that a process has written so far.
 type Lines = Arc<Mutex<Vec<String>>>;
 
@@ -153,7 +156,7 @@ impl Process {
         )
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After SIGSTOP, it waits for the process to stop.
     ///
     /// # Errors
     /// The process no longer exists.
@@ -162,7 +165,20 @@ impl Process {
             .ok()
             .and_then(Pid::from_raw)
             .context("no such process")?;
-        kill_process(pid, signal).with_context(|| format!("cannot signal {}", self.name))
+        kill_process(pid, signal).with_context(|| format!("cannot signal {}", self.name))?;
+        // The other threads go on until the main thread has had a processor, and has taken the signal.
+        let sent = Instant::now();
+        while signal == Signal::STOP && self.is_running() && sent.elapsed() < STOP_DELAY {
+            thread::sleep(Duration::from_micros(200));
+        }
+        Ok(())
+    }
+
+    /// Whether the main thread has neither stopped nor exited.
+    fn is_running(&self) -> bool {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
+        let state = stat.rsplit_once(") ").map(|(_, state)| state);
+        state.is_some_and(|state| state.starts_with(['R', 'S', 'D']))
     }
 
     /// Sends SIGKILL and waits for the process to exit.

@@ -607,8 +607,8 @@ mod tests {
         assert_eq!(Distribution::of(Vec::new()), Distribution::default());
     }
 
-    #[test]
-    fn a_page_shows_faults_operations_and_losses() {
+    /// A drill with one fault, from 1 s to 2 s.
+    fn report() -> Report {
         let fault = Fault {
             scenario: Scenario::KillLeader,
             what: "killed <1>".to_owned(),
@@ -616,22 +616,7 @@ mod tests {
             done_ns: 1_000_000_000,
             to_ns: 2_000_000_000,
         };
-        let write = |begun_ns: u64, end: Option<u64>| Operation {
-            process: 1,
-            op: Op::Unlink("a".to_owned()),
-            begun_ns,
-            ended: end.map(|ns| (ns, Answer::Done)),
-        };
-        let history = vec![
-            write(500_000_000, Some(501_000_000)),
-            write(1_000_500_000, Some(1_400_000_000)),
-            write(1_600_000_000, None),
-        ];
-        assert_eq!(
-            failovers(&history, std::slice::from_ref(&fault)),
-            [(1_000_000_000, Some(400_000_000))]
-        );
-        let report = Report {
+        Report {
             digests: Default::default(),
             seed: None,
             max_failover_ms: None,
@@ -684,7 +669,55 @@ mod tests {
                     writes: true,
                 },
             ],
+        }
+    }
+
+    #[test]
+    fn a_failover_ends_at_the_next_acknowledged_write() {
+        let write = |begun_ns: u64, end: Option<u64>| Operation {
+            process: 1,
+            op: Op::Unlink("a".to_owned()),
+            begun_ns,
+            ended: end.map(|ns| (ns, Answer::Done)),
         };
+        let history = vec![
+            write(500_000_000, Some(501_000_000)),
+            write(1_000_500_000, Some(1_400_000_000)),
+            write(1_600_000_000, None),
+        ];
+        assert_eq!(
+            failovers(&history, &report().faults),
+            [(1_000_000_000, Some(400_000_000))]
+        );
+    }
+
+    #[test]
+    fn a_write_of_the_old_leader_does_not_end_a_failover() {
+        let ns = |ms: u64| ms * 1_000_000;
+        let write = |ms: u64| Dot {
+            process: 1,
+            begun_ns: ns(ms - 1),
+            took_ns: Some(ns(1)),
+            writes: true,
+        };
+        let mut report = Report {
+            dots: vec![write(1_020), write(1_400)],
+            outages_ns: vec![(ns(1_000), Some(ns(20)))],
+            ..report()
+        };
+        report.explain_failovers(&[Step {
+            namenode: 2,
+            at_ns: ns(1_380),
+            round: 2,
+            name: "active".to_owned(),
+            reason: String::new(),
+        }]);
+        assert_eq!(report.failover, Distribution::of(vec![ns(400)]));
+    }
+
+    #[test]
+    fn a_page_shows_faults_operations_and_losses() {
+        let report = report();
         let page = report.html();
         for part in [
             "killed &lt;1&gt;",

@@ -27,7 +27,7 @@ const OVERRIDING: u64 =
 
 /// The thread behind a request. Its credentials are read only when needed.
 pub(crate) struct Requester {
-    uid: u32,
+    pub uid: u32,
     gid: u32,
     pub thread: u32,
     credentials: OnceLock<Option<Credentials>>,
@@ -122,6 +122,20 @@ impl Requester {
 }
 
 impl State {
+    /// The identity for I/O on an open file. It needs no permission, but names the user for the change log, unless the
+    /// NameNode would then check that user's permissions.
+    pub(crate) fn checked_as(&self, uid: u32) -> Caller {
+        let user = Caller {
+            uid,
+            gid: NOBODY,
+            groups: Vec::new(),
+        };
+        match uid == 0 || self.client.is_restricted() {
+            true => Caller::CHECKED,
+            false => user.authorized(),
+        }
+    }
+
     /// The identity for a change of names in these directories.
     ///
     /// overlayfs uses its work directory, which has mode 0, under the caller's ids but with its mounter's capabilities.

@@ -126,6 +126,8 @@ pub(crate) struct OpenMode {
     pub sync: bool,
     /// `O_SYNC`: the modification time is durable too.
     pub sync_time: bool,
+    /// Its reads are reported: it can read the old contents, and lacks `O_NOATIME`.
+    pub is_read: bool,
 }
 
 impl OpenMode {
@@ -140,6 +142,8 @@ impl OpenMode {
             // O_SYNC includes the O_DSYNC bit.
             sync: flags.0 & libc::O_DSYNC != 0,
             sync_time: flags.0 & libc::O_SYNC & !libc::O_DSYNC != 0,
+            is_read: flags.acc_mode() != OpenAccMode::O_WRONLY
+                && !set(OFlags::TRUNC | OFlags::NOATIME),
         }
     }
 }
@@ -236,11 +240,13 @@ mod tests {
     #[test]
     fn open_flags_convert() {
         let open = |flags: OFlags| OpenMode::new(OpenFlags(flags.bits().cast_signed()));
-        assert_eq!(open(OFlags::RDONLY), OpenMode::default());
+        assert_eq!(open(OFlags::NOATIME), OpenMode::default());
+        assert!(open(OFlags::RDONLY).is_read && !open(OFlags::RDWR | OFlags::TRUNC).is_read);
         assert_eq!(
             open(OFlags::RDWR),
             OpenMode {
                 write: true,
+                is_read: true,
                 ..OpenMode::default()
             }
         );
@@ -272,7 +278,7 @@ mod tests {
                 ..OpenMode::default()
             }
         );
-        assert_eq!(open(OFlags::RDONLY | OFlags::DIRECT), OpenMode::default());
+        assert_eq!(open(OFlags::DIRECT), open(OFlags::RDONLY));
     }
 
     #[test]

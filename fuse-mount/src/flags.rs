@@ -97,6 +97,12 @@ impl Flags {
         if self.is_hard { Duration::MAX } else { soft }
     }
 
+    /// Whether reads update `atime`, which takes an explicit option.
+    pub(crate) fn sets_atime(&self) -> bool {
+        self.set
+            .intersects(MountFlags::RELATIME | MountFlags::STRICTATIME)
+    }
+
     /// The flags for mount(2) that result from these changes.
     pub(crate) fn apply(&self, before: MountFlags) -> MountFlags {
         let flags = (before - self.named) | self.set;
@@ -108,8 +114,8 @@ impl Flags {
         }
     }
 
-    /// Options for `fusermount3` beyond those of [`crate::Options`]. The time flags are left out: they have no effect
-    /// on boomfs, and older versions refuse some of them.
+    /// Options for `fusermount3` beyond those of [`crate::Options`]. The time flags are left out: the kernel does not
+    /// need them, and older versions refuse some of them.
     pub(crate) fn for_fusermount(&self) -> impl Iterator<Item = MountOption> {
         let wanted = self.set & (MountFlags::DIRSYNC | MountFlags::NOSYMFOLLOW);
         let names = NAMES

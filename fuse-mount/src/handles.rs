@@ -2,8 +2,8 @@
 
 use crate::convert::OpenMode;
 use crate::hash::HashMap;
-use boomfs_client::{BackgroundClose, FileReader, FileWriter, Ino, LeasePeriod};
-use std::sync::atomic::{AtomicU64, Ordering};
+use boomfs_client::{BackgroundClose, Caller, FileReader, FileWriter, Ino, LeasePeriod};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::OnceCell;
@@ -61,6 +61,11 @@ pub(crate) struct OpenFile {
     pub ino: Ino,
     pub opened: OpenMode,
     pub opened_at: Instant,
+    /// The identity for its writes.
+    pub writes_as: Caller,
+    /// See [`crate::open_reads`].
+    pub has_read: AtomicBool,
+    pub may_read_cache: AtomicBool,
     /// The process that opened it is in `/proc`.
     pub is_opener_visible: bool,
     pub reader: FileReader,

@@ -34,6 +34,7 @@ mod mapped_pages;
 mod mount;
 mod mountinfo;
 mod notify;
+mod open_reads;
 mod ops;
 mod overtaking_reads;
 mod pending;

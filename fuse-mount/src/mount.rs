@@ -145,12 +145,14 @@ impl Mount {
         }
         let mut state = State::new(client, runtime, options.attr_timeout, options.sync);
         state.delegates_all = flags.delegates_all;
+        state.sets_atime = flags.sets_atime();
         let inodes = state.inodes.clone();
         let is_mapped =
             move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
         state.client.see_mappings(Box::new(is_mapped));
         let state = Arc::new(state);
         crate::mapped_pages::write_before_snapshots(&state);
+        crate::open_reads::report_hourly(&state);
         let kernel = FuseHandler {
             state: state.clone(),
         };

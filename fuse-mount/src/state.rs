@@ -44,6 +44,8 @@ pub(crate) struct State {
     pub sync: bool,
     /// Existing directories can be delegated.
     pub delegates_all: bool,
+    /// Reads update `atime`.
+    pub sets_atime: bool,
     pub inodes: Arc<Inodes>,
     pub dentries: Dentries,
     pub substitutes: Substitutes,
@@ -90,6 +92,7 @@ impl State {
             ttl,
             sync,
             delegates_all: false,
+            sets_atime: false,
             inodes: inodes.clone(),
             dentries: Dentries::new(ttl),
             substitutes: Substitutes::default(),

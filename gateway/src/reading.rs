@@ -200,6 +200,7 @@ impl Pieces {
             .reader
             .open_blocks(version.ino, version.contents, range.clone())
             .await?;
+        context.reader.note_read(version.ino, None);
         let is_long = range.start / PIECE != range.end.saturating_sub(1) / PIECE;
         let source = Arc::new(Source {
             context: Arc::clone(context),

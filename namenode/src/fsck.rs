@@ -9,7 +9,10 @@ const HEADING: &str = "\n// Check ";
 /// Starts the rules of a check that need relations which release 0.1.2 lacks.
 const SINCE_0_2: &str = "// Since release 0.2.0.\n";
 
-/// A query that returns a row if the NameNode has all relations that the checks use.
+/// A query that returns a row if the NameNode has the relations of the check `stripes`.
+pub const HAS_STRIPES: &str = "? r(Kind) :- sys_relation(\"stripe\", Kind);";
+
+/// A query that returns a row if the NameNode has all relations that the other checks use.
 pub const IS_CURRENT_RELEASE: &str = "? r(Kind) :- sys_relation(\"rolled_back\", Kind);";
 
 /// One check.

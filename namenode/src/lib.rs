@@ -3,6 +3,8 @@
 //! This crate is internal to boomfs and has no supported API.
 
 #[doc(hidden)]
+pub mod changes;
+#[doc(hidden)]
 pub mod codec;
 #[doc(hidden)]
 pub mod fsck;

@@ -5,10 +5,15 @@ mod descriptions;
 mod directories;
 mod functions;
 mod glob;
+mod inline;
+#[doc(hidden)]
+pub mod library;
 mod lint;
 mod past;
+mod past_shortcuts;
 mod paths;
 mod regexes;
+mod trashed_files;
 
 use overlog::ast::Item;
 use overlog::catalog::{self, Catalog};
@@ -16,9 +21,10 @@ use overlog::ir::{Fact, Program, RelId, RelKind, Relation};
 use overlog::node::{DataflowStatistics, Node, OperatorStatistics};
 use overlog::parser::parse_script;
 use overlog::plan::graph::reads_through;
-use overlog::{Function, Host, Prepared, Selection, Value, prepare_query};
+use overlog::{Function, Host, Prepared, Row, Selection, Value, prepare_query};
 use std::sync::Arc;
 
+pub(crate) use trashed_files::warning as trash_warning;
 #[doc(hidden)]
 pub use {accounts::Accounts, directories::read_current_attributes, lint::warnings};
 
@@ -28,7 +34,7 @@ pub type Rows = Vec<Vec<Value>>;
 /// Checks a query and its helper rules against a program, without reading any state. `more` are further sources of views.
 ///
 /// # Errors
-/// The rendered diagnostics, which have several lines; or the query selects a snapshot.
+/// The rendered diagnostics, which have several lines; or the query selects a snapshot or reads the change log.
 #[doc(hidden)]
 pub fn check(
     running: &Program,
@@ -36,16 +42,40 @@ pub fn check(
     functions: &[Function],
     more: &[(&str, &str)],
 ) -> Result<Prepared, String> {
-    let prepared = compile(running, text, functions, more)?;
+    check_for_client(running, text, functions, more).and_then(without_changes)
+}
+
+fn without_changes(query: Prepared) -> Result<Prepared, String> {
+    match library::reads_changes(&query) {
+        true => Err(library::CHANGES_NEED_CLIENT.to_owned()),
+        false => Ok(query),
+    }
+}
+
+/// Like [`check`], but allows the change log.
+#[doc(hidden)]
+pub fn check_for_client(
+    running: &Program,
+    text: &str,
+    functions: &[Function],
+    more: &[(&str, &str)],
+) -> Result<Prepared, String> {
+    let is_view = |name: &str| {
+        let declaration = format!("view {name}(");
+        more.iter().any(|(_, text)| text.contains(&declaration))
+    };
+    let prepared = compile(running, text, functions, more, &is_view)?;
     past::refuse_selection(&prepared.program)?;
     Ok(prepared)
 }
 
+/// `is_view` tells whether a materialized view has a name. It then hides a relation of the library, which may be newer.
 fn compile(
     running: &Program,
     text: &str,
     functions: &[Function],
     more: &[(&str, &str)],
+    is_view: &dyn Fn(&str) -> bool,
 ) -> Result<Prepared, String> {
     // A query that is posted from a file may start with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
@@ -65,24 +95,42 @@ fn compile(
     if past::may_be_used_by(text) && running.find("past_inode").is_some() {
         sources.extend(past::SOURCES);
     }
-    sources.extend(more);
     // A query's own function hides one of the host's, which may be newer than the query.
     let helpers = parse_script(0, text)
         .map(|script| script.helpers)
         .unwrap_or_default();
-    let mut functions = functions.to_vec();
+    let (offered, mut functions) = (functions.len(), functions.to_vec());
     functions.retain(|function| {
         !helpers
             .iter()
             .any(|item| matches!(item, Item::Function(own) if own.name.text == function.name))
     });
+    if running.find("fqpath").is_some() {
+        let lists_all = text.contains("sys_") && functions.len() == offered;
+        sources.extend(library::sources(|name| {
+            let is_own = helpers.iter().any(|item| defines(item, name));
+            (lists_all || library::mentions(text, name)) && !is_own && !is_view(name)
+        }));
+    }
+    sources.extend(more);
     let host = Host {
         sources: &sources,
         functions: &functions,
     };
     let mut prepared = prepare_query(running, text, &host).map_err(|errors| errors.render())?;
     paths::normalize_constants(&mut prepared);
+    inline::expand_entries(&mut prepared);
     Ok(prepared)
+}
+
+fn defines(item: &Item, name: &str) -> bool {
+    match item {
+        Item::Rule(rule) => rule.head.rel.text == name,
+        Item::Fact(atom) => atom.rel.text == name,
+        Item::Relation(declaration) => declaration.name.text == name,
+        Item::Function(function) => function.name.text == name,
+        _ => false,
+    }
 }
 
 /// The functions of a query that starts at `now_ns`.
@@ -137,7 +185,16 @@ pub fn prepare(
         false => Accounts::default(),
     };
     let functions = functions(now_ns, &accounts);
-    let mut prepared = compile(&running, text, &functions, &[])?;
+    let views = running.find("materialized_view");
+    let views = views
+        .filter(|_| library::is_used_by(text))
+        .map(|rel| node.rows(rel));
+    let views = views.transpose()?.unwrap_or_default();
+    let is_view = |name: &str| {
+        let key = Row::new(&[Value::str(name)]);
+        (views.iter()).any(|view| view.as_bytes().starts_with(key.as_bytes()))
+    };
+    let mut prepared = without_changes(compile(&running, text, &functions, &[], &is_view)?)?;
     let program = &prepared.program;
     let catalog = Catalog {
         program: &running,

@@ -53,19 +53,23 @@ pub fn sources() -> Sources {
     sources
 }
 
-/// The rule files without their rules, which take most of the time to check.
-pub(crate) fn definitions() -> Sources {
-    let mut sources = Sources::new();
+/// The rule files without their rules, which take most of the time to check, and the items that remain.
+pub(crate) fn definitions() -> (Sources, Vec<Item>) {
+    let (mut sources, mut items) = (Sources::new(), Vec::new());
     for (name, text) in FILES {
-        let mut text = changed(released(name, text)).into_owned();
-        for item in overlog::parser::parse(0, &text).items.into_iter().rev() {
-            if let Item::Rule(Rule { span, .. }) | Item::Invariant { span, .. } = item {
-                text.replace_range(span.range, "");
+        let (mut kept, mut from) = (String::new(), 0);
+        for item in overlog::parser::parse(0, text).items {
+            match item {
+                Item::Rule(Rule { span, .. }) | Item::Invariant { span, .. } => {
+                    kept += text.get(from..span.range.start).unwrap_or_default();
+                    from = span.range.end;
+                }
+                item => items.push(item),
             }
         }
-        sources.add(*name, text);
+        sources.add(*name, kept + text.get(from..).unwrap_or_default());
     }
-    sources
+    (sources, items)
 }
 
 /// The text of all rule files in a fixed order.

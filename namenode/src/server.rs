@@ -23,6 +23,7 @@ mod backup;
 mod block_tokens;
 mod boot;
 mod bootstrap;
+mod change_log;
 mod checkpointer;
 mod config;
 mod conn;

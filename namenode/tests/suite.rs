@@ -48,6 +48,15 @@ mod block_views;
 #[path = "suite/blocks.rs"]
 mod blocks;
 
+#[path = "suite/changes.rs"]
+mod changes;
+
+#[path = "suite/expiry.rs"]
+mod expiry;
+
+#[path = "suite/read_times.rs"]
+mod read_times;
+
 #[path = "suite/recalls.rs"]
 mod recalls;
 

@@ -1,8 +1,8 @@
 //! The definitions of a cluster's materialized views, and their plans.
 
-use crate::compile::{Compiled, Source, is_free};
+use crate::compile::{Column, Compiled, Source, is_free};
 use boomfs_client::{Client, Error};
-use boomfs_namenode::queries::Accounts;
+use boomfs_namenode::queries::{Accounts, library};
 use boomfs_query::names::{self, plain_rows};
 use overlog::parser::{StatementKind, statements};
 use overlog::{Row, Value};
@@ -92,6 +92,10 @@ impl Definitions {
     /// # Errors
     /// Diagnostics, or why an observer cannot maintain the view.
     pub fn check(&self, name: &str, text: &str, now_ns: i64) -> Result<Vec<String>, String> {
+        // A view of an earlier release may have such a name, and hides the relation.
+        if library::names().any(|own| own == name) && !self.views.contains_key(name) {
+            return Err(built_in(name));
+        }
         let mut changed = self.clone();
         let definition = Definition {
             version: 0,
@@ -113,6 +117,13 @@ impl Definitions {
         Ok(compiled
             .map(|compiled| compiled.source.warnings(now_ns))
             .unwrap_or_default())
+    }
+
+    /// The program of a view, and the name and type of each column. `None` if there is no such view.
+    pub fn describe(&self, name: &str) -> Option<(&str, Result<Vec<Column>, String>)> {
+        let text = &self.views.get(name)?.text;
+        let compiled = self.compile().0.get(name)?.compiled.clone();
+        Some((text, compiled.map(|compiled| compiled.typed_columns())))
     }
 
     /// The other views that would fail without this one.
@@ -182,9 +193,7 @@ impl Definitions {
             ));
         }
         if !is_free(name) {
-            return Err(format!(
-                "{name} is a built-in relation; choose another name for the view"
-            ));
+            return Err(built_in(name));
         }
         let compile = |text: String| {
             let mut source = catalog.source(text, &self.accounts);
@@ -206,7 +215,7 @@ impl Definitions {
             ));
         }
         // The name may be a keyword.
-        let views = [(name.to_owned(), compiled.columns.clone())].into();
+        let views = [(name.to_owned(), compiled.typed_columns())].into();
         let reader = Source {
             text: format!("? {name}(_);"),
             views,
@@ -219,6 +228,10 @@ impl Definitions {
             )),
         }
     }
+}
+
+fn built_in(name: &str) -> String {
+    format!("{name} is a built-in relation; choose another name for the view")
 }
 
 fn is_identifier(name: &str, is_first: fn(&char) -> bool) -> bool {
@@ -234,7 +247,7 @@ fn with_query(name: &str, text: &str) -> Option<String> {
     let has_query = all
         .iter()
         .any(|statement| statement.kind != StatementKind::Definition);
-    (!has_query).then(|| format!("{text}\n{end}? {name}(_);"))
+    (!has_query && library::mentions(text, name)).then(|| format!("{text}\n{end}? {name}(_);"))
 }
 
 impl Catalog {
@@ -242,7 +255,7 @@ impl Catalog {
     pub fn source(&self, text: String, accounts: &[Vec<Row>; 2]) -> Source {
         let mentioned = self.0.iter().filter(|(name, _)| text.contains(*name));
         let views = mentioned.filter_map(|(name, entry)| {
-            Some((name.clone(), entry.compiled.as_ref().ok()?.columns.clone()))
+            Some((name.clone(), entry.compiled.as_ref().ok()?.typed_columns()))
         });
         Source {
             views: views.collect(),

@@ -3,6 +3,7 @@
 use boomfs_namenode::queries::{self, Accounts};
 use boomfs_query::names::rules;
 use boomfs_query::placement::{self, Placement};
+use boomfs_query::types::column_types;
 use overlog::continuous::{MISUSE, NOW, Plan};
 use overlog::ir::{Arg, Fact, Program, RelId, Term, Type};
 use overlog::visit::{Vars, atoms, visit_atoms};
@@ -15,20 +16,17 @@ const RELATIONS: (&str, &str) = ("relations.olg", include_str!("relations.olg"))
 /// Starts the names of the views in `relations.olg` that replace others.
 const REPLACEMENT: &str = "observed_";
 /// The views that are computed here by the NameNode's own rules. The NameNodes send the rows of all others.
-const DERIVED: [&str; 5] = [
-    "replicas",
-    "spread",
-    "subdirectory",
-    "missing",
-    "lost_bytes",
-];
+const DERIVED: [&str; 4] = ["replicas", "spread", "subdirectory", "lost_bytes"];
+
+/// The name and the type of a column.
+pub type Column = (String, String);
 
 /// Everything that a plan depends on. Every observer process derives the same plan from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
     pub text: String,
     /// The materialized views that the text may read, with their columns.
-    pub views: BTreeMap<String, Vec<String>>,
+    pub views: BTreeMap<String, Vec<Column>>,
     /// The rows of `sys_user` and `sys_group`.
     pub accounts: [Vec<Row>; 2],
     /// The value of `now()`, unless it advances.
@@ -53,7 +51,15 @@ pub struct Compiled {
     pub source: Source,
     pub plan: Arc<Plan>,
     pub columns: Vec<String>,
+    types: Vec<Type>,
     pub tables: Vec<Table>,
+}
+
+impl Compiled {
+    pub fn typed_columns(&self) -> Vec<Column> {
+        let types = self.types.iter().map(|ty| ty.name().to_owned());
+        self.columns.iter().cloned().zip(types).collect()
+    }
 }
 
 /// The rules with a `now()` of their own. The checker would replace a function of the host by its value.
@@ -88,8 +94,9 @@ impl Source {
             .map(|rows| rows.iter().map(Row::values).collect());
         let mut functions = queries::functions(now_ns.unwrap_or(0), &Accounts { users, groups });
         functions.retain(|function| now_ns.is_some() || function.name != NOW);
-        let declare = |(name, columns): (&String, &Vec<String>)| {
-            let columns = Vec::from_iter(columns.iter().map(|column| format!("{column}: any")));
+        let declare = |(name, columns): (&String, &Vec<Column>)| {
+            let columns =
+                Vec::from_iter(columns.iter().map(|(column, ty)| format!("{column}: {ty}")));
             format!("view {name}({});\n", columns.join(", "))
         };
         let views = String::from_iter(self.views.iter().map(declare));
@@ -110,12 +117,16 @@ impl Source {
     /// The warnings about the text, such as a size that is compared with a time.
     pub fn warnings(&self, now_ns: i64) -> Vec<String> {
         self.check(Some(now_ns))
-            .map(|query| queries::warnings(&query))
+            .map(|query| queries::warnings(&query, false))
             .unwrap_or_default()
     }
 
     pub fn compile(mut self) -> Result<Compiled, String> {
         let mut query = self.check(self.now_ns)?;
+        let types = column_types(&query.program, &query.rule);
+        if !Accounts::are_read_by(&query) {
+            self.accounts = Default::default();
+        }
         for rel in placement::inputs(&query.program, &query.rule.body) {
             let name = &query.program.relation(rel).name;
             let is_catalog = name.starts_with("sys_") && !ACCOUNTS.contains(&name.as_str());
@@ -161,6 +172,7 @@ impl Source {
             source: self,
             plan: Arc::new(plan),
             columns: query.columns,
+            types,
         })
     }
 }

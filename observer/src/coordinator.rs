@@ -17,6 +17,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// Without changes, time advances this often.
 const TICK: Duration = Duration::from_millis(250);
+/// A query that is not a subscription waits this many milliseconds for a partition that cannot be followed.
+const OUTAGE_MS: u64 = 10_000;
 const MAX_QUERIES: usize = 256;
 /// The longest message in the state of a view.
 const MAX_MESSAGE: usize = 1024;
@@ -42,6 +44,8 @@ struct OpenQuery {
     query: Query,
     dataflow: Option<Dataflow>,
     has_result: bool,
+    /// Since when it has lacked its inputs while a partition could not be followed.
+    blocked_since: Option<u64>,
     /// What it has been warned of.
     warned: BTreeSet<String>,
 }
@@ -219,6 +223,7 @@ impl Coordinator {
                     query,
                     dataflow: None,
                     has_result: false,
+                    blocked_since: None,
                     warned: BTreeSet::new(),
                 });
                 Ok(())
@@ -260,7 +265,7 @@ impl Coordinator {
                 .as_ref()
                 .is_some_and(|dataflow| dataflow.is_starting(self.inputs.time))
         };
-        if !self.inputs.has_reached(&BTreeMap::new()) || self.views.values().any(is_loading) {
+        if self.views.values().any(is_loading) {
             return;
         }
         let waiting = self
@@ -274,9 +279,10 @@ impl Coordinator {
                 view.entry.definition.budget,
             ))
         });
-        let Some((name, compiled, budget)) =
-            waiting.find(|(_, compiled, _)| compiled.source.views.keys().all(is_ready))
-        else {
+        let Some((name, compiled, budget)) = waiting.find(|(_, compiled, _)| {
+            self.inputs.has_reached(&compiled.tables, &BTreeMap::new())
+                && compiled.source.views.keys().all(is_ready)
+        }) else {
             return;
         };
         let (name, compiled) = (name.clone(), Arc::clone(compiled));
@@ -373,7 +379,9 @@ impl Coordinator {
         if let Some(why) = self.inputs.refusal(&query.compiled.tables) {
             return Err(errno::failure(errno::EINVAL, why));
         }
-        let mut are_running = self.inputs.has_reached(&query.slots);
+        let mut are_running = self
+            .inputs
+            .has_reached(&query.compiled.tables, &query.slots);
         for (name, key) in &query.views {
             let view = self.views.get(name).filter(|view| view.entry.key == *key);
             let view = view.ok_or_else(|| {
@@ -405,12 +413,24 @@ impl Coordinator {
                 return false;
             }
         };
+        let (trouble, now) = (self.inputs.trouble(), self.inputs.time);
+        let is_waiting = open.dataflow.is_none() && !is_ready && !query.is_subscription;
+        let cause = trouble.as_ref().filter(|_| is_waiting);
+        open.blocked_since = cause.and(open.blocked_since.or(Some(now)));
+        if let Some((cause, since)) = cause.zip(open.blocked_since)
+            && now > since + OUTAGE_MS
+        {
+            let why =
+                format!("the data for this query is not loaded, and {cause}; see `boomfs status`");
+            outbox.fail(errno::failure(errno::EIO, why));
+            return false;
+        }
         let mut warn = |topic: String, warning: String| {
             if open.warned.insert(topic) {
                 outbox.warn(warning);
             }
         };
-        if let Some(trouble) = self.inputs.trouble() {
+        if let Some(trouble) = trouble {
             warn(trouble.clone(), trouble);
         }
         if open.dataflow.is_none() && is_ready {

@@ -39,7 +39,11 @@ struct Partition {
     replaces: bool,
     /// No dataflow is running, so rows are passed on before their update is complete.
     streams: bool,
-    /// The log slot that the workers have, once they have all tables of the current feed.
+    /// The names of the tables that were followed when the current feed started.
+    requested: BTreeSet<String>,
+    /// Those of the last feed that delivered all its rows. They stay readable while a feed with more tables loads.
+    loaded: BTreeSet<String>,
+    /// The log slot of the loaded tables, unless their rows are incomplete.
     slot: Option<u64>,
     trouble: Option<String>,
 }
@@ -121,6 +125,8 @@ impl Inputs {
                     staged: Changes::new(),
                     replaces: false,
                     streams: false,
+                    requested: BTreeSet::new(),
+                    loaded: BTreeSet::new(),
                     slot: None,
                     trouble: None,
                 });
@@ -166,7 +172,7 @@ impl Inputs {
         let others = BTreeSet::from_iter(numbers.filter(|number| *number != 0));
         for partition in &mut self.partitions {
             self.started_feeds += 1;
-            (partition.feed, partition.slot) = (self.started_feeds, None);
+            partition.feed = self.started_feeds;
             let is_root = partition.number == 0;
             let followed = self
                 .tables
@@ -174,6 +180,8 @@ impl Inputs {
                 .enumerate()
                 .filter(|(_, input)| input.needed.is_some());
             let own = followed.filter(|(_, input)| is_root || input.table.is_spread);
+            let names = own.clone().map(|(_, input)| input.table.name.clone());
+            partition.requested = names.collect();
             let feed = Feed {
                 id: partition.feed,
                 client: partition.client.clone(),
@@ -233,6 +241,9 @@ impl Inputs {
             }
             Event::Complete(slot) => {
                 (partition.slot, partition.streams, partition.trouble) = (Some(slot), false, None);
+                if partition.loaded != partition.requested {
+                    partition.loaded.clone_from(&partition.requested);
+                }
                 partition.replaces || !partition.staged.is_empty()
             }
             Event::Health(trouble) => {
@@ -261,11 +272,14 @@ impl Inputs {
         true
     }
 
-    /// Whether the workers have all tables, and of each partition in `slots` at least that log slot.
-    pub fn has_reached(&self, slots: &BTreeMap<u32, u64>) -> bool {
+    /// Whether the workers have these tables, and of each partition in `slots` at least that log slot.
+    pub fn has_reached(&self, tables: &[Table], slots: &BTreeMap<u32, u64>) -> bool {
         self.partitions.iter().all(|partition| {
             let wanted = slots.get(&partition.number).unwrap_or(&0);
-            partition.slot.is_some_and(|slot| slot >= *wanted)
+            let is_loaded = |table: &Table| {
+                partition.loaded.contains(&table.name) || partition.number != 0 && !table.is_spread
+            };
+            partition.slot.is_some_and(|slot| slot >= *wanted) && tables.iter().all(is_loaded)
         })
     }
 

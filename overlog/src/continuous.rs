@@ -6,7 +6,7 @@
 use crate::engine::spine::{Diff, RowTrace, Tick};
 use crate::engine::statistics::DataflowMeter;
 use crate::engine::tables::arrange_pairs;
-use crate::engine::views::{Sink, for_each_update, render_continuous};
+use crate::engine::views::{Backlogs, Sink, for_each_update, render_continuous};
 use crate::packed::Row;
 use crate::plan::graph::restless;
 use crate::value::Value;
@@ -186,6 +186,7 @@ impl Dataflows {
             meter: DataflowMeter::for_budget(),
             sink: Sink {
                 failures: Some(Rc::default()),
+                backlogs: Some(Backlogs::default()),
                 ..Sink::default()
             },
             errors: BTreeMap::new(),

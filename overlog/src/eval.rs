@@ -113,6 +113,16 @@ pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool
             let (a, b) = (eval(a, slots, functions)?, eval(b, slots, functions)?);
             Ok(compare(*op, &a, &b))
         }
+        // A scan spends much of its time in conditions such as `ends_with(Path, ".log")`.
+        Expr::Call(id, args)
+            if let [a, b] = args.as_slice()
+                && let (Some(a), Some(b)) = (stored(a, slots), stored(b, slots))
+                && let Some(fast) = functions.get(id.0 as usize).and_then(|f| f.fast)
+                && let Some(Ev::Bool(holds)) = fast(&[Ev::Ref(a), Ev::Ref(b)]) =>
+        {
+            [a, b].into_iter().for_each(handle);
+            Ok(holds)
+        }
         _ => eval(e, slots, functions)?
             .truth()
             .ok_or_else(|| EvalError("a condition must have type bool".to_string())),

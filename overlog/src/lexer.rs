@@ -120,6 +120,13 @@ const PUNCTUATION: &[(&str, Tok)] = &[
     (".", Tok::Dot),
 ];
 
+fn punctuation_at(rest: &str) -> Option<&'static (&'static str, Tok)> {
+    // The first byte rules out most candidates without a call of `memcmp`.
+    let first = rest.as_bytes().first();
+    let fits = |text: &str| text.as_bytes().first() == first && rest.starts_with(text);
+    PUNCTUATION.iter().find(|(text, _)| fits(text))
+}
+
 /// A token and its byte range.
 #[derive(Clone, Debug)]
 pub struct Token {
@@ -265,9 +272,7 @@ impl<'a> Lexer<'a> {
             self.number(start, rest);
         } else if c == '"' || c == '\'' {
             self.string(start, rest, c);
-        } else if let Some((text, tok)) =
-            PUNCTUATION.iter().find(|(text, _)| rest.starts_with(text))
-        {
+        } else if let Some((text, tok)) = punctuation_at(rest) {
             self.at += text.len();
             self.push(tok.clone(), start);
         } else {

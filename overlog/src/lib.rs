@@ -95,7 +95,7 @@ pub use prepared::Prepared;
 #[doc(hidden)]
 pub use prepared::QUERY_PART;
 #[cfg(feature = "engine")]
-pub use query::{Limits, Page, Selection, Status, Stream};
+pub use query::{Limits, Page, Selection, Status, Stream, ViewHint};
 pub use value::Value;
 #[doc(hidden)]
 pub use {check::CompiledQuery, check::compile_query, digest::Digest, format::format};

@@ -8,7 +8,7 @@
 //! The planner inlines single-rule views, propagates constants, and orders joins by cost, using counts and samples of
 //! the arrangements. Other views are evaluated for the values that a join requests, semi-naively if they are recursive.
 //! Bad estimates are corrected at run time: repeated scans build a temporary index, and a view that is requested for
-//! many values is evaluated in full.
+//! many values is evaluated in full. A host can have a view with several rules inlined too (`cases`).
 //!
 //! Subscriptions use delta joins because a new dataflow would load all its input in one step and store every path. A
 //! run only appends its changes to a log. An update joins them with the previous and current snapshots. Aggregates keep
@@ -17,6 +17,7 @@
 mod access;
 mod adapters;
 mod api;
+mod cases;
 mod catalog;
 mod clause;
 mod collections;
@@ -27,6 +28,7 @@ mod executor;
 mod explain;
 mod feed;
 mod groups;
+mod hints;
 mod maintain;
 mod meter;
 mod paths;
@@ -37,6 +39,7 @@ mod rewrite;
 mod runner;
 mod scan;
 mod select;
+mod short_keys;
 mod sources;
 mod statistics;
 mod stream;
@@ -49,6 +52,7 @@ pub use adapters::{Budget, Progress, Query, Subscription};
 pub use api::{Limits, Page, Selection, Status};
 pub(crate) use executor::Executor;
 pub(crate) use feed::Feeds;
+pub use hints::ViewHint;
 pub(crate) use meter::Garbage;
 pub use paths::Tree;
 pub use stream::{Database, Stream};

@@ -1,6 +1,8 @@
-//! Answers one query on a partitioned cluster, in each of its modes.
+//! Answers one query that spans partitions or reads the change log, in each of its modes.
 
-use crate::exchange::{Exchange, LIMITS, blame, invalid};
+use crate::errors::{blame, invalid};
+use crate::exchange::{Exchange, LIMITS};
+use crate::history::History;
 use crate::names::{self, ask, read};
 use crate::placement::{self, Placement};
 use crate::plan::Plan;
@@ -9,7 +11,7 @@ use boomfs_client::{
     Client, Error, QueryMode, QueryPage, QueryRequest, QueryStream, WarningHandler,
 };
 use boomfs_namenode::codec::json;
-use boomfs_namenode::queries::{self, Accounts};
+use boomfs_namenode::queries::{self, Accounts, library};
 use overlog::ir::{RelKind, Rule, TableClass};
 use overlog::provenance::{self, Evaluator, Step};
 use overlog::{Page, Prepared, Row, Selection, Status, Stream, Value};
@@ -63,8 +65,20 @@ async fn answer(
         )
     };
     let reads_tree = inputs.iter().any(|input| is_of_tree(&input.name));
-    if reads_tree && of_partition.is_none() {
-        queries::warnings(&query).into_iter().for_each(&*warn);
+    let reads_changes = library::reads_changes(&query);
+    if reads_changes && !matches!(request.mode, QueryMode::Rows | QueryMode::Explain) {
+        return Err(invalid(
+            "a query that reads the relation change has no subscription and no proof; see `boomfs changes --follow`",
+        ));
+    } else if let Some(relation) = of_partition.filter(|_| reads_changes) {
+        let name = &relation.name;
+        return Err(invalid(format!(
+            "{name} describes a single partition, and cannot be joined with change"
+        )));
+    }
+    if (reads_tree || reads_changes) && of_partition.is_none() {
+        let warnings = queries::warnings(&query, request.mode.is_subscription());
+        warnings.into_iter().for_each(&*warn);
         let mut coordinator = Coordinator {
             client,
             query,
@@ -104,7 +118,7 @@ async fn check(root: &Client, text: &str) -> Result<Prepared, Error> {
     };
     let functions = queries::functions(boomfs_io::Io::real().now_ns(), &accounts);
     let rules = names::rules().map_err(invalid)?;
-    queries::check(rules, text, &functions, &[placement::TOTALS]).map_err(invalid)
+    queries::check_for_client(rules, text, &functions, &[placement::TOTALS]).map_err(invalid)
 }
 
 struct Coordinator<'a> {
@@ -136,6 +150,11 @@ impl Coordinator<'_> {
         exchange.load().await?;
         if mode == QueryMode::Explain {
             return self.explain(exchange, &selection).await;
+        }
+        let changes = library::changes(&self.query.program);
+        if let Some(table) = changes.filter(|_| library::reads_changes(&self.query)) {
+            let history = History::open(self.client, &self.query).await?;
+            exchange.load_history(table, history).await?;
         }
         let mut stream = exchange
             .node

@@ -1,5 +1,7 @@
 //! Runs the fragments of a plan on the partitions, and keeps their rows in an Overlog node.
 
+use crate::errors::{blame, invalid};
+use crate::history::History;
 use crate::plan::Plan;
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, WarningHandler, errno};
 use overlog::{Limits, Node, Options, RelId, Row, Selection, Time, Value};
@@ -11,30 +13,15 @@ use tokio::task::JoinSet;
 /// For the rows of the fragments, and again for the client's intermediate results.
 const MAX_BYTES: usize = 4 << 30;
 
+const HISTORY_BATCH: usize = 1 << 14;
+
 pub const LIMITS: Limits = Limits {
     steps: u64::MAX >> 1,
     bytes: MAX_BYTES,
 };
 
-/// An error for which the query is at fault.
-pub fn invalid(message: impl ToString) -> Error {
-    Error::Refused(errno::failure(errno::EINVAL, message.to_string()))
-}
-
 /// A partition's name and client. The root partition is the first.
 pub type Partitions = [(String, Client)];
-
-/// Adds the partition to an error, unless the query is at fault.
-pub fn blame(partition: &str, error: Error) -> Error {
-    match error.errno() {
-        errno::EINVAL => error,
-        errno => Error::Data {
-            errno,
-            what: format!("partition {partition}"),
-            why: error.to_string(),
-        },
-    }
-}
 
 /// The reply of one partition.
 #[derive(Default)]
@@ -138,6 +125,27 @@ impl Exchange {
             }
         }
         Ok(true)
+    }
+
+    /// Fills the table of the relation `change`.
+    pub async fn load_history(&mut self, table: RelId, mut history: History) -> Result<(), Error> {
+        let mut rows = Vec::new();
+        while let Some(row) = history.next().await? {
+            self.bytes += row.as_bytes().len() + 32;
+            if self.bytes > MAX_BYTES {
+                return Err(invalid(format!(
+                    "the query needs more than {} GiB of the change log; narrow it by Time, Path or Ino, or use \
+                     `boomfs changes`",
+                    MAX_BYTES >> 30
+                )));
+            }
+            rows.push((table, row, true));
+            if rows.len() == HISTORY_BATCH {
+                self.node.change(&std::mem::take(&mut rows));
+            }
+        }
+        self.node.change(&rows);
+        Ok(())
     }
 
     /// Applies one page. Returns false if a partition has restarted its subscription, so that the tables are of no use.

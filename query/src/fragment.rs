@@ -1,8 +1,8 @@
 //! The query that asks a partition for its fragments, and the rows of the reply.
 
-use overlog::ir::{AggOp, Arg, BinaryOp, Expr, HeadArg, Program, RelId, Rule, Type, compares};
+use crate::types::column_types;
+use overlog::ir::{Program, RelId, Rule, Type};
 use overlog::provenance::rule_parts;
-use overlog::visit::atoms;
 use overlog::{Row, Selection, Value};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -23,21 +23,11 @@ pub struct Fragment {
 impl Fragment {
     pub fn new(program: &Program, rule: &Rule, at_root: bool, is_whole_query: bool) -> Fragment {
         let (head, body) = rule_parts(program, rule);
-        let is_plain = |arg: &HeadArg| {
-            let value = match arg {
-                HeadArg::Agg(agg) if agg.op == AggOp::CountAll => return true,
-                HeadArg::Agg(agg) => agg.args.first(),
-                HeadArg::Expr(e) | HeadArg::Add(e) => Some(e),
-                HeadArg::Any => None,
-            };
-            value.is_some_and(|e| {
-                matches!(
-                    type_of(program, rule, e),
-                    Type::Int | Type::Str | Type::Bool
-                )
-            })
-        };
-        let is_plain = rule.head.args.iter().map(is_plain).collect();
+        let is_plain = |ty| matches!(ty, Type::Int | Type::Str | Type::Bool);
+        let is_plain = column_types(program, rule)
+            .into_iter()
+            .map(is_plain)
+            .collect();
         Fragment {
             head,
             body,
@@ -46,36 +36,6 @@ impl Fragment {
             is_whole_query,
         }
     }
-}
-
-/// The type of an expression if it is evident, or else `Any`.
-fn type_of(program: &Program, rule: &Rule, e: &Expr) -> Type {
-    let both = |a, b| Some(type_of(program, rule, a)).filter(|ty| *ty == type_of(program, rule, b));
-    let known = match e {
-        Expr::Const(constant) => [Type::Int, Type::Str, Type::Bool]
-            .into_iter()
-            .find(|ty| ty.admits(constant.value())),
-        Expr::Var(var) => {
-            let columns = atoms(&rule.body)
-                .flat_map(|atom| atom.args.iter().zip(&program.relation(atom.rel).columns));
-            let own = columns.filter(|(arg, _)| matches!(arg, Arg::Var(other) if other == var));
-            let declared = rule.vars.get(var.0 as usize).map(|var| var.ty);
-            own.map(|(_, column)| column.ty)
-                .chain(declared)
-                .find(|ty| *ty != Type::Any)
-        }
-        Expr::Call(id, _) => program
-            .functions
-            .get(id.0 as usize)
-            .map(|function| function.result),
-        Expr::Binary(op, ..) if compares(*op) || matches!(op, BinaryOp::And | BinaryOp::Or) => {
-            Some(Type::Bool)
-        }
-        Expr::Binary(_, a, b) | Expr::Cond(_, a, b) => both(a, b),
-        Expr::Unary(_, a) => both(a, a),
-        Expr::List(_) | Expr::Index(..) => None,
-    };
-    known.unwrap_or(Type::Any)
 }
 
 /// The fragments of a plan, each with the client's table for its rows.

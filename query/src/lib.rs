@@ -3,7 +3,7 @@
 //! Each partition knows one subtree, and has placeholders for the directories next to it. The planner divides a query into
 //! *fragments*: joins that every partition can compute from its own rows, without the placeholders. The fragments are sent
 //! as an ordinary query, their results become tables of an Overlog node in this process, and that node runs the rest.
-//! An unpartitioned cluster gets the query as it is. A query that reads a materialized view goes to an observer.
+//! An unpartitioned cluster gets the query as it is, unless it reads the change log. A query that reads a materialized view goes to an observer.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -11,18 +11,26 @@
 )]
 
 mod coordinator;
+mod errors;
 mod exchange;
 mod fragment;
+pub mod history;
 pub mod names;
 pub mod placement;
 mod plan;
 mod remote;
+mod resume;
 mod split;
 mod terms;
+pub mod types;
 
-use boomfs_client::{Client, Error, QueryPage, QueryRequest, UnionStream, WarningHandler, errno};
+use boomfs_client::{
+    Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream, WarningHandler, errno,
+};
+use boomfs_namenode::queries::library::CHANGES_NEED_CLIENT;
 use remote::Remote;
 pub use remote::unknown_relations;
+use resume::Baseline;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
@@ -50,6 +58,17 @@ pub struct Pages {
     source: Source,
     /// Until the first page: what is needed to repeat the query on an observer.
     retry: Option<(Client, QueryRequest, WarningHandler)>,
+    /// It is repeated in this process if it turns out to read the change log.
+    may_coordinate: bool,
+    resumption: Resumption,
+}
+
+/// What a subscription to changes does about a lost connection.
+enum Resumption {
+    None,
+    Difference(Baseline),
+    /// With whether the first page has arrived.
+    Warning(WarningHandler, bool),
 }
 
 enum Source {
@@ -58,6 +77,19 @@ enum Source {
 }
 
 impl Source {
+    fn coordinator(
+        (client, request, warn): (Client, QueryRequest, WarningHandler),
+    ) -> Result<Source, Error> {
+        let (out, pages) = mpsc::channel(2);
+        let runtime = tokio::runtime::Handle::current();
+        std::thread::Builder::new()
+            .name("query".to_owned())
+            .stack_size(STACK_BYTES)
+            .spawn(move || runtime.block_on(coordinator::serve(client, request, warn, out)))
+            .map_err(|error| failed(&format!("cannot start its thread: {error}")))?;
+        Ok(Source::Task(pages))
+    }
+
     fn observer(
         (client, request, warn): (Client, QueryRequest, WarningHandler),
         stale: bool,
@@ -78,16 +110,26 @@ impl Source {
     }
 }
 
-/// Starts a query on the partitions in [`Client::scope`]. `warn` gets each warning once.
+/// Starts a query on the partitions in [`Client::scope`]. `warn` gets each warning about the query once.
 ///
 /// # Errors
 /// As [`Client::open_union`]. Errors in the text are reported by [`Pages::next`].
 pub async fn open(
     client: &Client,
-    request: QueryRequest,
+    mut request: QueryRequest,
     scope: Scope,
     warn: WarningHandler,
 ) -> Result<Pages, Error> {
+    let mut resumption = Resumption::None;
+    if request.mode == QueryMode::Changes {
+        let is_on_observer = matches!(scope, Scope::Observer { .. });
+        resumption = if is_on_observer || has_result(client, &request.text).await? {
+            request.mode = QueryMode::Watch;
+            Resumption::Difference(Baseline::new(Arc::clone(&warn)))
+        } else {
+            Resumption::Warning(Arc::clone(&warn), false)
+        };
+    }
     let seen = Mutex::new(BTreeSet::new());
     let warn: WarningHandler = Arc::new(move |warning: String| {
         if seen
@@ -98,32 +140,40 @@ pub async fn open(
         }
     });
     let query = (client.clone(), request.clone(), Arc::clone(&warn));
-    if let Scope::Observer { stale } = scope {
-        return Ok(Pages {
-            source: Source::observer(query, stale, None),
-            retry: None,
-        });
-    }
-    let retry = Some(query);
-    if scope == Scope::PerPartition || client.scope().await?.len() == 1 {
+    let mut may_coordinate = false;
+    let (source, retry) = if let Scope::Observer { stale } = scope {
+        (Source::observer(query, stale, None), None)
+    } else if scope == Scope::PerPartition || client.scope().await?.len() == 1 {
+        may_coordinate = client.scope().await?.len() == 1;
         let mut stream = client.open_union(request).await?;
         stream.on_warning(warn);
-        return Ok(Pages {
-            source: Source::NameNodes(Box::new(stream)),
-            retry,
-        });
-    }
-    let (out, pages) = mpsc::channel(2);
-    let (client, runtime) = (client.clone(), tokio::runtime::Handle::current());
-    std::thread::Builder::new()
-        .name("query".to_owned())
-        .stack_size(STACK_BYTES)
-        .spawn(move || runtime.block_on(coordinator::serve(client, request, warn, out)))
-        .map_err(|error| failed(&format!("cannot start its thread: {error}")))?;
+        (Source::NameNodes(Box::new(stream)), Some(query))
+    } else {
+        (Source::coordinator(query.clone())?, Some(query))
+    };
     Ok(Pages {
-        source: Source::Task(pages),
+        may_coordinate,
+        source,
         retry,
+        resumption,
     })
+}
+
+/// Whether a query has rows at a moment. One that reads events has none, so a NameNode refuses to run it once.
+async fn has_result(client: &Client, text: &str) -> Result<bool, Error> {
+    let request = QueryRequest {
+        limit: Some(0),
+        flush: false,
+        ..QueryRequest::new(text)
+    };
+    let first = client.scope().await?.into_iter().next();
+    let client = first.as_ref().map_or(client, |(_, first)| first);
+    let mut stream = client.open_query(request).await?;
+    stream.on_warning(Arc::new(drop));
+    match stream.next().await {
+        Err(error) if error.errno() == errno::EINVAL => Ok(!unknown_relations(&error).is_empty()),
+        outcome => outcome.map(|_| true),
+    }
 }
 
 fn failed(why: &str) -> Error {
@@ -140,6 +190,25 @@ impl Pages {
     /// # Errors
     /// As [`UnionStream::next`].
     pub async fn next(&mut self) -> Result<Option<QueryPage>, Error> {
+        while let Some(page) = self.next_from_source().await? {
+            let page = match &mut self.resumption {
+                Resumption::None => Some(page),
+                Resumption::Difference(baseline) => baseline.filter(page),
+                Resumption::Warning(warn, has_started) => {
+                    if std::mem::replace(has_started, true) && page.restarted {
+                        warn(resume::MAY_HAVE_GAP.to_owned());
+                    }
+                    Some(page)
+                }
+            };
+            if page.is_some() {
+                return Ok(page);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_from_source(&mut self) -> Result<Option<QueryPage>, Error> {
         loop {
             let page = match &mut self.source {
                 Source::NameNodes(stream) => stream.next().await,
@@ -151,6 +220,11 @@ impl Pages {
             match (page, self.retry.take()) {
                 (Err(error), Some(query)) if !unknown_relations(&error).is_empty() => {
                     self.source = Source::observer(query, false, Some(error));
+                }
+                (Err(Error::Refused(failure)), Some(query))
+                    if self.may_coordinate && failure.message == CHANGES_NEED_CLIENT =>
+                {
+                    self.source = Source::coordinator(query)?;
                 }
                 (page, _) => return page,
             }

@@ -1,6 +1,6 @@
 //! What the checker needs to know about a cluster: the relations of this release, and the names of users and groups.
 
-use crate::exchange::{blame, invalid};
+use crate::errors::{blame, invalid};
 use boomfs_client::{Client, Error, QueryMode, QueryRequest, QueryStream};
 use boomfs_namenode::queries::Accounts;
 use overlog::Value;

@@ -6,6 +6,7 @@
 //! subscription, whose rows become tables of an Overlog node in the client. That node runs the remaining rules with the
 //! same executor.
 
+use boomfs_namenode::queries::library;
 use overlog::ir::{Program, RelId};
 use overlog::plan::graph::reads;
 use std::collections::BTreeSet;
@@ -63,15 +64,19 @@ pub fn of(name: &str) -> Option<Placement> {
         }
         "fileblock" => spread(&[0, 2], false, None),
         "symlink" | "orphan" | "quota" | "replica" | "valid" | "replicas" | "under_replicated"
-        | "spread" | "lost_bytes" | "read_rate" | "demand" | "session" | "stream" => {
+        | "spread" | "lost_bytes" | "read_rate" | "demand" | "session" | "stream" | "last_read" => {
             spread(&[0], false, None)
         }
         "policy_override" => spread(&[1], false, None),
+        "erasure_code" | "pending_conversion" | "stripe" | "degraded_stripe" => {
+            spread(&[0], false, None)
+        }
+        "stripe_part" => spread(&[0, 1], false, None),
         "trash_entry" => spread(&[6], false, None),
         "du" => Placement::PathTotals,
         "dir_usage" => Placement::DirectoryTotals,
         "usage" => Placement::FilesystemTotals,
-        "datanode" | "datanode_at" | "up" | "site" => Placement::Everywhere,
+        "datanode" | "datanode_at" | "up" | "site" | "datanode_class" => Placement::Everywhere,
         "node"
         | "datanode_usage"
         | "account"
@@ -98,10 +103,11 @@ pub fn of(name: &str) -> Option<Placement> {
     })
 }
 
-/// Whether a relation is defined by the query, which is the last source, or in [`TOTALS`] before it.
+/// Whether a relation is defined by the query, which is the last source, in [`TOTALS`] before it, or in the library.
 pub fn is_helper(program: &Program, rel: RelId) -> bool {
     let relation = program.relation(rel);
-    relation.span.source as usize + 2 >= program.sources.len() && relation.is_view()
+    let is_own = relation.span.source as usize + 2 >= program.sources.len();
+    relation.is_view() && (is_own || library::contains(program, &relation.span))
 }
 
 /// The NameNode's relations that a body reads, directly or through helpers.

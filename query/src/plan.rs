@@ -4,6 +4,7 @@ use crate::fragment::{Fragment, Fragments};
 use crate::placement;
 use crate::split::{Case, Part, Splitter};
 use crate::terms::{all_vars, atom, column, head_vars, identify_matches, inputs, number, outputs};
+use boomfs_namenode::queries::library;
 use overlog::ir::{
     Action, AggOp, Aggregate, Arg, Atom, Expr, Head, HeadArg, Program, RelId, RelKind, Relation,
     Rule, TableClass, Term, Type, VarId,
@@ -37,6 +38,12 @@ impl Plan {
             defined: BTreeSet::new(),
             fragments: Fragments::default(),
         };
+        let changes = library::changes(program);
+        if let Some(table) =
+            changes.and_then(|rel| planner.program.relations.get_mut(rel.0 as usize))
+        {
+            table.kind = RelKind::Table(TableClass::Volatile);
+        }
         let mut result = rule.clone();
         let name = format!("{QUERY_PART}_result");
         result.head.rel = planner.program.add_relation(Relation::untyped_view(

@@ -6,7 +6,7 @@
 
 use crate::placement::{self, Placement, Spread};
 use crate::terms::{atom, inputs, outputs};
-use boomfs_namenode::queries::Accounts;
+use boomfs_namenode::queries::{Accounts, library};
 use overlog::Value;
 use overlog::ir::{Arg, Atom, Expr, HeadArg, Program, RelId, Rule, Term, Type, Var, VarId};
 use overlog::visit::{Vars, atom_vars, new_var, operands, visit_atoms};
@@ -113,6 +113,9 @@ impl<'q> Splitter<'q> {
 
     fn place_helper(&mut self, rel: RelId) -> Option<(Placement, Vec<Rule>)> {
         let program = self.program;
+        if library::changes(program) == Some(rel) {
+            return None;
+        }
         let mut rules = Vec::from_iter(
             program
                 .rules

@@ -1,6 +1,6 @@
 //! The state of re-replication, drains, the balancer and replication policies.
 
-use super::queries::{errno_of, status_rows};
+use super::queries::{errno_of, optional_rows, status_rows};
 use super::trash_hints;
 use crate::output;
 use anyhow::Context;
@@ -263,23 +263,46 @@ pub async fn drains(partitions: &[&Client]) -> anyhow::Result<Vec<Drain>> {
 /// A row of `policy_status`.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct PolicyStatus {
-    name: String,
+    pub name: String,
     state: String,
     min_replication: u32,
     files: u64,
     evaluated_ns: i64,
     steps: u64,
     error: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<Expiry>,
+}
+
+/// The columns of `expiry_policy` after the name.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Expiry {
+    max_files: u64,
+    started_ns: i64,
+    expired: u64,
+    skipped: u64,
 }
 
 impl fmt::Display for PolicyStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, state) = (output::plain(&self.name), &self.state);
-        write!(
-            f,
-            "policy {name}: {state}; sets {} file(s), to at least {} replica(s)",
-            self.files, self.min_replication
-        )?;
+        write!(f, "policy {name}: {state}; ")?;
+        match &self.expiry {
+            Some(Expiry {
+                max_files,
+                expired,
+                skipped,
+                ..
+            }) => write!(
+                f,
+                "its last run moved {expired} of at most {max_files} file(s) to the trash, and skipped {skipped}"
+            )?,
+            None => write!(
+                f,
+                "sets {} file(s), to at least {} replica(s)",
+                self.files, self.min_replication
+            )?,
+        }
         if self.evaluated_ns > 0 {
             write!(
                 f,
@@ -297,5 +320,14 @@ impl fmt::Display for PolicyStatus {
 
 /// The installed policies.
 pub async fn policies(client: &Client) -> anyhow::Result<Vec<PolicyStatus>> {
-    status_rows(client, "? policy_status(Name);").await
+    let mut policies: Vec<PolicyStatus> = status_rows(client, "? policy_status(Name);").await?;
+    if !policies.is_empty() {
+        let text = "? r(Name, [Max, At, Done, Left]) :- expiry_policy(Name, Max, At, Done, Left);";
+        for (name, expiry) in optional_rows::<(String, Expiry)>(client, text).await? {
+            if let Some(policy) = policies.iter_mut().find(|policy| policy.name == name) {
+                policy.expiry = Some(expiry);
+            }
+        }
+    }
+    Ok(policies)
 }

@@ -5,18 +5,38 @@ use super::queries::{optional_rows, status_rows};
 use crate::options::RemotePath;
 use anyhow::{Context, bail};
 use boomfs_client::{Client, unescape};
+use boomfs_wire::text::literal;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 /// The entry of a directory that leads to its snapshots.
 pub const LISTING: &[u8] = b".snapshot";
 
+/// The inode number that a directory has in queries, and a client of its partition.
+pub async fn directory(client: &Client, dir: &RemotePath) -> anyhow::Result<(Client, u64)> {
+    if !client.is_restricted() {
+        let caller = crate::host::caller()?;
+        let found = client.lookup(&caller, &dir.at(), true).await;
+        let ino = found.with_context(|| dir.to_string())?.ino;
+        return Ok((client.select_inode(ino).await?, ino.0));
+    }
+    // A lookup would return an opaque number, and may start at another root.
+    let client = client.select_path(&dir.bytes()).await?;
+    let query = format!(
+        "? r(Dir) :- fqpath({}, Dir), dirstat(Dir);",
+        literal(&dir.bytes())
+    );
+    match status_rows::<(u64,)>(&client, &query).await?.pop() {
+        Some((ino,)) => Ok((client, ino)),
+        None => bail!(
+            "{dir}: no such directory; with this certificate, give its path as queries show it, without symbolic links"
+        ),
+    }
+}
+
 /// The ID of a snapshot, and a client of its partition.
 pub async fn find(client: &Client, dir: &RemotePath, name: &[u8]) -> anyhow::Result<(Client, u64)> {
-    let caller = crate::host::caller()?;
-    let found = client.lookup(&caller, &dir.at(), true).await;
-    let ino = found.with_context(|| dir.to_string())?.ino;
-    let client = client.select_inode(ino).await?;
+    let (client, ino) = directory(client, dir).await?;
     let query = format!("? r(Id, Name) :- snapshot(Id, {ino}, Name);");
     let all: Vec<(u64, String)> = status_rows(&client, &query).await?;
     match all.iter().find(|(_, other)| unescape(other) == name) {

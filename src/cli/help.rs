@@ -9,7 +9,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 /// The headings of the top-level help, each with its subcommands.
 const GROUPS: [(&str, &str); 5] = [
     ("Run", "up namenode datanode mount umount gateway observer"),
-    ("Files and queries", "fs query view trash snapshot"),
+    ("Files and queries", "fs query changes view trash snapshot"),
     (
         "Administer",
         "status fsck lost quota balance policy partition token revoke account hdfs backup restore recover upgrade \

@@ -1,26 +1,18 @@
 //! `boomfs datanode`: runs a DataNode, or manages the DataNodes of a cluster.
 
+mod disk;
 mod drain;
 mod recover;
+mod server;
+mod supervisor;
 
 use crate::admin::{members, trash_hints};
-use crate::host::{self, Signals};
-use crate::http::{self, metrics};
-use crate::log::note;
-use crate::options::token::Token;
-use crate::options::{self, AuthOptions, ClusterOptions, parse};
-use crate::{connection, credentials, data_dir, errors, output};
+use crate::options::ClusterOptions;
+use crate::{connection, errors, http, output};
 use anyhow::{Context, ensure};
 use boomfs_client::NodeId;
-use boomfs_datanode::{Config, DEFAULT_RACK, DataNode, Scrub, Site};
 use boomfs_io::Io;
-use boomfs_io::keyring::CERTIFICATE;
-use boomfs_wire::role;
-use std::path::PathBuf;
-use std::time::Duration;
-
-/// Interval between warnings while the DataNode is unregistered.
-const WARN_INTERVAL: Duration = Duration::from_secs(10);
+use server::Run;
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -33,53 +25,11 @@ pub struct Args {
     endpoint: http::Endpoint,
 }
 
-/// Options for running a DataNode.
-#[derive(clap::Args, Debug)]
-struct Run {
-    /// Data directory; created if missing
-    #[arg(long, value_name = "DIR")]
-    data: PathBuf,
-    /// Address to listen on, as host:port; port 0 picks a free port
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse::datanode)]
-    listen: String,
-    /// Address given to peers and clients, host or host:port [default: the host and port of --listen]
-    #[arg(long, value_name = "ADDR")]
-    advertise: Option<String>,
-    /// Physical host, for spreading the replicas of a block; virtual machines on one server should use the same name
-    /// [default: this machine's host name]
-    #[arg(long, value_name = "NAME", value_parser = parse::name)]
-    host: Option<String>,
-    /// Rack of the host, for spreading the replicas of a block
-    #[arg(long, value_name = "NAME", default_value = DEFAULT_RACK, value_parser = parse::name)]
-    rack: String,
-    /// Maximum space for replicas, such as 500G [default: the whole disk]
-    #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
-    capacity: Option<u64>,
-    /// Maximum bytes per second read by background checksum verification; 0 disables it
-    #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = parse::bytes)]
-    scrub_rate: u64,
-    /// Maximum bytes per second sent to other DataNodes for re-replication, drains and balancing; 0 means unlimited
-    #[arg(long, value_name = "BYTES", default_value = "128MiB", value_parser = parse::bytes)]
-    copy_rate: u64,
-    /// Comma-separated addresses of NameNodes, as host or host:port; the others are learned from them
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', required = true, value_parser = parse::namenode)]
-    namenodes: Vec<String>,
-    /// Transfer block data unencrypted to other DataNodes and to mounts that request it. Set it on all DataNodes, and
-    /// only on a trusted network. Block access tokens are still required
-    #[arg(long, visible_alias = "plaintext-data")]
-    clear_data: bool,
-    /// Join token from `boomfs token datanode`, needed at the first start. Set BOOMFS_TOKEN instead to keep it out of
-    /// the process list
-    #[arg(long, value_name = "TOKEN")]
-    token: Option<Token>,
-    /// Disable authentication and encryption, for a cluster created with --insecure
-    #[arg(long, conflicts_with = "token")]
-    insecure: bool,
-}
-
 /// Administrative subcommands.
 #[derive(clap::Subcommand, Debug)]
 enum Admin {
+    /// Format disks for a DataNode service with several data directories, and obtain their certificates
+    AddDisk(disk::Add),
     #[command(flatten)]
     Service(drain::Command),
     /// Permanently remove a dead DataNode from the cluster
@@ -119,7 +69,10 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         (Some(Admin::Service(command)), _) => drain::run(command).await,
         (Some(Admin::Recover(args)), _) => recover::run(args).await,
         (Some(Admin::Scrub { nodes, cluster }), _) => scrub(&nodes, &cluster).await,
-        (None, Some(run)) => serve(run, &args.endpoint).await,
+        (Some(Admin::AddDisk(args)), _) => disk::add(args).await,
+        (None, Some(run)) if run.list_disks => supervisor::list_disks(&run),
+        (None, Some(run)) if run.data.len() > 1 => supervisor::run(run, &args.endpoint).await,
+        (None, Some(run)) => server::serve(run, &args.endpoint).await,
         (None, None) => Err(errors::usage("--data DIR is required")),
     }
 }
@@ -159,71 +112,4 @@ async fn remove(node: NodeId, force: bool, cluster: &ClusterOptions) -> anyhow::
     removed?;
     output::line(&format!("DataNode {node} was removed from the cluster"))?;
     Ok(closed?)
-}
-
-async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
-    options::check_advertised(&args.listen, args.advertise.as_deref())?;
-    let mut signals = Signals::install()?;
-    let namenodes = args.namenodes.join(", ");
-    let config = Config {
-        advertise: args.advertise,
-        site: Site {
-            host: args.host.unwrap_or_else(host::name),
-            rack: args.rack,
-        },
-        capacity: args.capacity,
-        scrub: Scrub {
-            rate: args.scrub_rate,
-            ..Scrub::default()
-        },
-        clear_data: args.clear_data,
-        ..Config::new(args.data, args.listen, args.namenodes)
-    };
-    let auth = AuthOptions {
-        token: args.token,
-        insecure: args.insecure,
-    };
-    let io = credentials::node_io(&config.data, role::DATANODE, &config.namenodes, &auth).await?;
-    data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
-    let own = vec![config.data.join(CERTIFICATE)];
-    let data = config.data.clone();
-    let node = DataNode::start(io.clone(), config).await?;
-    node.set_copy_rate(args.copy_rate);
-    credentials::spawn_renewal(&io, own, node.namenodes_source());
-    let serving = async {
-        let web = endpoint.start(&data, metrics::datanode(&node)).await?;
-        await_registration(&node, &namenodes, &http::announcement(web.as_ref())).await
-    };
-    let outcome = tokio::select! {
-        biased;
-        signal = signals.next() => {
-            tracing::info!(signal, "stopping");
-            Ok(())
-        }
-        why = node.failed() => Err(why.into()),
-        failed = serving => failed,
-    };
-    node.shutdown().await;
-    outcome
-}
-
-/// Waits for registration and reports readiness. Never returns.
-async fn await_registration(
-    node: &DataNode,
-    namenodes: &str,
-    announcement: &str,
-) -> anyhow::Result<()> {
-    while !node.registered(WARN_INTERVAL).await {
-        note!(
-            "boomfs: DataNode on {}: not yet registered with a NameNode at {namenodes}; retrying",
-            node.addr()
-        );
-    }
-    let (cluster, id) = node.identity().await;
-    output::ready(&format!(
-        "ready: DataNode {id} of cluster {:016x} on {}{announcement}",
-        cluster.0,
-        node.addr()
-    ));
-    std::future::pending().await
 }

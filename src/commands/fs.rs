@@ -15,6 +15,7 @@ mod mv;
 mod progress;
 mod put;
 mod rm;
+mod setec;
 mod setrep;
 mod stat;
 mod tree;
@@ -63,6 +64,8 @@ enum Command {
     Chown(chown::Args),
     /// Change the replication factor of files
     Setrep(setrep::Args),
+    /// Store files with an erasure code instead of replicas
+    Setec(setec::Args),
 }
 
 /// Runs a subcommand. An error on one path does not stop the remaining paths.
@@ -97,6 +100,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         Command::Du(args) => du::run(&tree, &args).await,
         Command::Chmod(args) => chmod::run(&tree, &args).await,
         Command::Chown(args) => chown::run(&tree, &args).await,
+        Command::Setec(args) => setec::run(&tree, &args).await,
         Command::Setrep(args) => setrep::run(&tree, &args).await,
     };
     connection::close(&client, outcome).await

@@ -101,7 +101,8 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
         .await?
         .rows
         .is_empty();
-    for mut check in fsck::checks() {
+    let has_stripes = !client.query(fsck::HAS_STRIPES, 1).await?.rows.is_empty();
+    for mut check in fsck::checks().filter(|check| has_stripes || check.name != "stripes") {
         if is_earlier {
             check = check.for_earlier_release();
         }

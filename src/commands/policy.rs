@@ -1,4 +1,7 @@
-//! `boomfs policy`: replication policies, and the demand that they can act on.
+//! `boomfs policy`: replication, storage and expiry policies, and the demand that they can act on.
+
+mod expiry;
+mod storage;
 
 use crate::admin::progress::Print;
 use crate::admin::queries::{each_row, errno_of};
@@ -11,7 +14,7 @@ use crate::options::{ClusterOptions, RemotePath};
 use crate::{host, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Op, QueryRequest, errno};
-use boomfs_namenode::policy::Policy;
+use boomfs_namenode::policy::{Policy, defines};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -19,6 +22,7 @@ use std::path::{Path, PathBuf};
 
 /// The limit of `ops/replication/set_policy.olg`, in bytes.
 const MAX_TEXT: usize = 32 << 10;
+const DEFAULT_INTERVAL_NS: u64 = 5_000_000_000;
 
 #[derive(clap::Args, Debug)]
 pub struct Args {
@@ -35,7 +39,7 @@ enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Remove a policy; its files return to their own replication factor
+    /// Remove a policy; the files of a replication policy return to their own replication factor
     Remove {
         /// Policy name, as shown by `boomfs policy list`
         name: String,
@@ -57,7 +61,8 @@ struct Common {
 
 #[derive(clap::Args, Debug)]
 struct Add {
-    /// Overlog rules that define replication(Ino, Replicas); see docs/REPLICATION.md
+    /// Overlog rules that define replication(Ino, Replicas), see docs/REPLICATION.md; erasure(Ino, Data, Parity), see
+    /// docs/ERASURE_CODING.md; storage_class(Ino, Class), see docs/DISKS.md; or expire(Path), see docs/TRASH.md
     file: PathBuf,
     /// Policy name [default: the file's name without its extension]
     #[arg(long, value_parser = parse::name)]
@@ -65,10 +70,13 @@ struct Add {
     /// The fewest replicas that the policy can assign to a file
     #[arg(long, value_name = "N", default_value = "2", value_parser = clap::value_parser!(u32).range(1..=16))]
     min_replication: u32,
-    /// Time between evaluations, such as 30s or 1h
-    #[arg(long = "interval", value_name = "DURATION", default_value = "5s", value_parser = duration_ns)]
-    interval_ns: u64,
-    /// List the files whose replication would change, and install nothing
+    /// The most files that an expiry policy moves to the trash in one run, in each partition
+    #[arg(long, value_name = "N", default_value = "10000", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    max_files: u64,
+    /// Time between evaluations, such as 30s or 1h [default: 5s, or 1h for an expiry policy]
+    #[arg(long = "interval", value_name = "DURATION", value_parser = duration_ns)]
+    interval_ns: Option<u64>,
+    /// List the files that would expire or whose replication or storage would change, and install nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -185,13 +193,26 @@ async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read the policy {file}"))?;
     if text.trim().is_empty() || text.len() > MAX_TEXT {
         bail!(
-            "{file}: a policy must define replication(Ino, Replicas) in at most {MAX_TEXT} bytes"
+            "{file}: a policy must define replication(Ino, Replicas) or expire(Path) in at most {MAX_TEXT} bytes"
         );
     }
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let name = parse::name(args.name.as_deref().unwrap_or(&stem));
     let name = name.map_err(|why| usage(format!("the policy name {why}; pass --name")))?;
     let (minimum, json) = (args.min_replication, args.common.json);
+    if defines(&text, "expire") && !defines(&text, "replication") {
+        let policy = expiry::Add {
+            name: &name,
+            text: &text,
+            max_files: args.max_files,
+            interval_ns: args.interval_ns,
+            dry_run: args.dry_run,
+            json,
+        };
+        let summary = policy.check(client).await;
+        let summary = summary.map_err(|error| refusal(error, &args.file, &text))?;
+        return policy.install(client, summary).await;
+    }
     let policy = Policy {
         name: name.as_bytes(),
         text: &text,
@@ -201,6 +222,10 @@ async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
         name: name.clone(),
         ..Summary::default()
     };
+    if policy.chooses_storage() {
+        let checked = storage::check(client, policy, args.dry_run, json).await;
+        summary.files = checked.map_err(|error| refusal(error, &args.file, &text))?;
+    }
     let count = |effect: Effect| {
         summary.files += 1;
         summary.added_bytes += effect.after.saturating_sub(effect.before) * effect.bytes;
@@ -215,17 +240,10 @@ async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
         flush: false,
         ..QueryRequest::new(policy.effects())
     };
-    match each_row(client, request, count).await {
-        Err(error) if errno_of(&error) == Some(errno::EINVAL) => {
-            bail!(
-                "{file} was not installed: {}",
-                explain(&error.to_string(), &args.file, &text)
-            );
-        }
-        outcome => outcome?,
-    }
+    let counted = each_row(client, request, count).await;
+    counted.map_err(|error| refusal(error, &args.file, &text))?;
     if !args.dry_run {
-        let interval_ns = args.interval_ns;
+        let interval_ns = args.interval_ns.unwrap_or(DEFAULT_INTERVAL_NS);
         let op = Op::SetPolicy {
             name,
             text,
@@ -236,6 +254,15 @@ async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
         summary.installed = true;
     }
     summary.print(json)
+}
+
+/// Explains the error of a policy's query, if the policy is at fault.
+fn refusal(error: anyhow::Error, file: &Path, text: &str) -> anyhow::Error {
+    if errno_of(&error) != Some(errno::EINVAL) {
+        return error;
+    }
+    let why = explain(&error.to_string(), file, text);
+    anyhow::anyhow!("{} was not installed: {why}", file.display())
 }
 
 /// Prints the diagnostics for the policy's own lines, and returns the cause. Those for later lines are in the rules that
@@ -262,7 +289,7 @@ fn explain(error: &str, file: &Path, text: &str) -> String {
     } else if error.contains("OLG0010") {
         "its last rule must end with `;`, and it must not contain a query"
     } else {
-        "it must define replication(Ino, Replicas) with two integer columns, and no names that start with policy_"
+        "it must define replication(Ino, Replicas) with two integer columns, erasure(Ino, Data, Parity) with three, storage_class(Ino, Class) with a string as the class, or expire(Path) with one string column, and no names that start with policy_"
     }
     .to_owned()
 }
@@ -270,18 +297,21 @@ fn explain(error: &str, file: &Path, text: &str) -> String {
 async fn list(client: &Client, json: bool) -> anyhow::Result<()> {
     let policies = jobs::policies(client).await?;
     if policies.is_empty() && !json {
-        return output::line("no replication policy is installed");
+        return output::line("no replication policy is installed, and no expiry policy");
     }
     policies.iter().try_for_each(|policy| policy.print(json))
 }
 
 async fn remove(client: &Client, name: &str, json: bool) -> anyhow::Result<()> {
+    let policies = jobs::policies(client).await?;
+    let expires = (policies.iter()).any(|policy| policy.name == name && policy.expiry.is_some());
     let op = Op::RemovePolicy {
         name: name.to_owned(),
     };
     client.command(&host::caller()?, op).await?;
     match json {
         true => output::json(&serde_json::json!({"name": name, "state": "removing"})),
+        false if expires => output::line(&format!("policy {name} was removed")),
         false => output::line(&format!(
             "policy {name} was removed; its files are returning to their own replication"
         )),

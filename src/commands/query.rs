@@ -36,6 +36,9 @@ pub struct Args {
     /// Print one JSON object per row; the same as --format json
     #[arg(long, conflicts_with = "format")]
     json: bool,
+    /// Print the only column, or else the column Path, as raw bytes with a NUL after each value, for `xargs -0`
+    #[arg(long, conflicts_with_all = ["format", "json", "human", "mode", "changes_only"])]
+    print0: bool,
     /// In tables, show units and dates in columns with names such as Size, Bytes and Mtime
     #[arg(short = 'H', long)]
     human: bool,
@@ -93,6 +96,7 @@ impl Args {
                 .unwrap_or_default(),
             format: if self.json { Format::Json } else { self.format },
             human: self.human,
+            print0: self.print0,
             order: self.sort.clone(),
             limit: self.limit,
             snapshot: None,

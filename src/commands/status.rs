@@ -2,6 +2,7 @@
 
 use crate::admin::jobs::Jobs;
 use crate::admin::partitions::{self, Impaired, Report};
+use crate::admin::storage::Storage;
 use crate::admin::{detached, snapshots, state, trash_hints};
 use crate::options::ClusterOptions;
 use crate::{connection, discovery, output};
@@ -37,6 +38,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         &status,
     )
     .await?;
+    let storage = Storage::read(&reports).await?;
     let restores = open_restores(&reports).await?;
     let schedules = snapshots::failing_schedules(&reports).await?;
     let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
@@ -63,6 +65,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
                 restores.iter().any(Option::is_some).into(),
             );
             all.insert("failing_schedules".to_owned(), json!(schedules));
+            storage.add_to(all);
             jobs.add_to(all)?;
         }
         return output::json(&all);
@@ -95,8 +98,12 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             ))?,
         }
     }
-    output::line(&nodes(&status, impaired))?;
-    for fact in facts(&status).into_iter().chain(jobs.lines()) {
+    output::line(&nodes(&status, impaired, &storage))?;
+    for fact in facts(&status)
+        .into_iter()
+        .chain(storage.lines(&status))
+        .chain(jobs.lines())
+    {
         output::line(&fact)?;
     }
     if !space_warnings(&status).is_empty() {
@@ -361,24 +368,35 @@ fn role(status: &Status, node: &NameNodeStatus) -> &'static str {
     }
 }
 
-fn nodes(status: &Status, impaired: &Impaired) -> String {
-    let mut table = output::table(&[
+/// The disks of a host are adjacent.
+fn nodes(status: &Status, impaired: &Impaired, storage: &Storage) -> String {
+    let mut columns = vec![
         "DataNode", "address", "host", "rack", "state", "capacity", "free", "blocks", "scrubbed",
         "bad",
-    ]);
-    for node in &status.nodes {
-        table.add_row([
-            node.node.to_string(),
-            output::plain(&node.addr),
-            output::plain(&node.site.host),
-            output::plain(&node.site.rack),
-            datanode_state(node, impaired).to_owned(),
-            output::size(node.capacity),
-            output::size(node.free),
-            node.blocks.to_string(),
-            scrubbed(node),
-            node.bad.to_string(),
-        ]);
+    ];
+    columns.extend(storage.has_classes().then_some("class"));
+    let (mut table, mut nodes) = (output::table(&columns), Vec::from_iter(&status.nodes));
+    nodes.sort_by_key(|node| (&node.site.rack, &node.site.host, node.node));
+    for node in nodes {
+        let class = storage
+            .has_classes()
+            .then(|| output::plain(storage.class(node.node)));
+        table.add_row(
+            [
+                node.node.to_string(),
+                output::plain(&node.addr),
+                output::plain(&node.site.host),
+                output::plain(&node.site.rack),
+                datanode_state(node, impaired).to_owned(),
+                output::size(node.capacity),
+                output::size(node.free),
+                node.blocks.to_string(),
+                scrubbed(node),
+                node.bad.to_string(),
+            ]
+            .into_iter()
+            .chain(class),
+        );
     }
     table.to_string()
 }

@@ -285,7 +285,9 @@ async fn start(
                     listen,
                     ..config.clone()
                 };
-                DataNode::start(io.clone(), config)
+                let starting = DataNode::start(io.clone(), config);
+                // So that erasure coding can be tried on one machine.
+                async { starting.await.inspect(|node| node.set_labels(None, true)) }
             };
             Ok(boomfs_io::spawn(data_dir::start_on_previous_or_any(
                 previous,

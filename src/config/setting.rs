@@ -2,13 +2,13 @@
 
 use crate::options::ClusterOptions;
 use clap::builder::BoolishValueParser;
-use clap::{Arg, Args, Command};
+use clap::{Arg, ArgAction, Args, Command};
 use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
 
 /// Options that are secret, or that concern a single invocation.
-const NOT_CONFIGURABLE: [&str; 8] = [
+const NOT_CONFIGURABLE: [&str; 10] = [
     "token",
     "dir",
     "background",
@@ -17,14 +17,16 @@ const NOT_CONFIGURABLE: [&str; 8] = [
     "json",
     "detached",
     "quiet",
+    "supervised",
+    "list-disks",
 ];
 
 /// An option with a valid value.
 pub struct Setting {
     /// The section of the file; `None` for top-level keys and the environment.
     pub section: Option<String>,
-    /// The value as written on a command line.
-    pub value: OsString,
+    /// The value as written on a command line, or several for an option that is repeated.
+    pub values: Vec<OsString>,
     arg: Arg,
     /// False for a switch that is set to false.
     enabled: bool,
@@ -40,13 +42,24 @@ impl Setting {
     ) -> Result<Setting, String> {
         let connection = ClusterOptions::augment_args(Command::new("connection"));
         let arg = lookup(section.unwrap_or(&connection), key)?.clone();
-        let value = join(&arg, values, base).map_err(|why| format!("{key} {why}"))?;
-        let enabled = validate(&arg, &value)
-            .map_err(|why| format!("invalid value {value:?} for {key}: {why}"))?;
+        let is_repeated = matches!(arg.get_action(), ArgAction::Append)
+            && arg.get_id() == "data"
+            && !values.is_empty();
+        let groups = match is_repeated {
+            true => values.chunks(1).collect(),
+            false => vec![values],
+        };
+        let (mut values, mut enabled) = (Vec::new(), true);
+        for group in groups {
+            let value = join(&arg, group, base).map_err(|why| format!("{key} {why}"))?;
+            enabled = validate(&arg, &value)
+                .map_err(|why| format!("invalid value {value:?} for {key}: {why}"))?;
+            values.push(value);
+        }
         let section = section.map(|command| command.get_name().to_owned());
         Ok(Setting {
             section,
-            value,
+            values,
             arg,
             enabled,
         })
@@ -57,15 +70,19 @@ impl Setting {
         self.arg.get_id().as_str()
     }
 
-    /// The equivalent command-line argument.
-    pub fn argument(&self) -> Option<OsString> {
+    /// The equivalent command-line arguments.
+    pub fn arguments(&self) -> impl Iterator<Item = OsString> {
+        self.values.iter().filter_map(|value| self.argument(value))
+    }
+
+    fn argument(&self, value: &OsString) -> Option<OsString> {
         let mut argument = OsString::from(match self.arg.get_long() {
             Some(long) => format!("--{long}"),
             None => format!("-{}", self.arg.get_short()?),
         });
         if self.arg.get_action().takes_values() {
             argument.push("=");
-            argument.push(&self.value);
+            argument.push(value);
         }
         self.enabled.then_some(argument)
     }

@@ -8,7 +8,7 @@ use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::Principal;
 use boomfs_wire::role;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// An [`Io`] with the certificate of a NameNode or DataNode. A new node requests its certificate first.
 pub async fn node_io(
@@ -68,4 +68,46 @@ pub async fn node_io(
     }
     keyring::write(&path, given.credentials.to_pem())?;
     io_with(&io, &[given.credentials])
+}
+
+/// Obtains the certificate of a new disk. A token that one of `disks` has used is presented with that disk's certificate.
+pub async fn enroll_disk(
+    data: &Path,
+    disks: &[PathBuf],
+    namenodes: &[String],
+    auth: &AuthOptions,
+) -> anyhow::Result<()> {
+    let Err(refusal) = node_io(data, role::DATANODE, namenodes, auth).await else {
+        return Ok(());
+    };
+    let token = auth.token.clone().or(token::from_environment()?);
+    let is_used = refusal.downcast_ref().map(boomfs_client::Error::errno)
+        == Some(boomfs_client::errno::EACCES);
+    let (io, Some(token)) = (Io::real(), token.filter(|_| is_used)) else {
+        return Err(refusal);
+    };
+    for sibling in disks
+        .iter()
+        .filter_map(|disk| keyring::read(&disk.join(CERTIFICATE)).ok()?)
+    {
+        let principal = Principal {
+            part: role::DATANODE.to_owned(),
+            number: random_id(&io),
+        };
+        let asker = io_with(&io, &[sibling])?;
+        let asked = boomfs_client::request_certificate(
+            &asker,
+            namenodes,
+            &principal,
+            &token.secret,
+            super::REQUEST_TIMEOUT,
+        );
+        if let Ok(given) = asked.await {
+            return Ok(keyring::write(
+                &data.join(CERTIFICATE),
+                given.credentials.to_pem(),
+            )?);
+        }
+    }
+    Err(refusal)
 }

@@ -12,7 +12,7 @@ pub struct TimingFlags {
     #[arg(long, value_name = "DURATION", value_parser = election_timeout)]
     election_timeout: Option<Duration>,
     /// How long after a heartbeat the leader serves reads without a round trip to the followers, from 5ms to 200ms. A
-    /// failover waits for it [default: 5 to 10 round trips, and at least 20ms]
+    /// failover waits for it [default: 50ms plus 2 to 4 round trips, and at least 56ms]
     #[arg(long, value_name = "DURATION", value_parser = read_lease)]
     read_lease: Option<Duration>,
 }

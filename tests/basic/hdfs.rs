@@ -348,3 +348,24 @@ fn paths_lead_into_partitions() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn hdfs_clients_read_a_file_during_and_after_its_erasure_coding() -> Result<()> {
+    with_gateway_and(&["--block-size", "1M"], async |_, up, addr| {
+        let (hdfs, data) = (
+            client(addr, "root")?,
+            boomfs_tests::Numbers(1).bytes(2_700_001),
+        );
+        put(&hdfs, "/data", &data).await?;
+        let opened = hdfs.read("/data").await?;
+        up.boomfs(&["fs", "setec", "2+1", "/data"])?;
+        while up.status()?.pointer("/erasure/codes/2+1/blocks") != Some(&3.into()) {
+            ensure!(opened.read_range(1000, 2_600_000).await? == data[1000..2_601_000]);
+        }
+        let mut appended = hdfs.append("/data").await?;
+        appended.write_bytes(Bytes::from_static(b"end")).await?;
+        appended.close().await?;
+        ensure!(cat(&hdfs, "/data").await? == [&data[..], b"end"].concat());
+        Ok(())
+    })
+}

@@ -196,7 +196,7 @@ fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
         );
         assert!(response.contains("content-security-policy: default-src 'none'"));
     }
-    let too_many = json!({"queries": vec![json!({"text": "usage(I, B)"}); 25]});
+    let too_many = json!({"queries": vec![json!({"text": "usage(I, B)"}); 33]});
     for (body, status) in [
         ("{".to_owned(), 400),
         (too_many.to_string(), 422),
@@ -345,6 +345,7 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
         "mkdir d && head -c 5000 /dev/zero >d/f && sync d/f",
     )?;
 
+    up.boomfs(&["changes", "enable"])?;
     let panels = [
         ("$older", id),
         ("$newer", id),
@@ -354,6 +355,7 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
         ("$offset", "0"),
         ("$count", "9"),
         ("$node", "1"),
+        ("$ino", "1"),
     ]
     .iter()
     .fold(PANELS.to_owned(), |text, (name, value)| {

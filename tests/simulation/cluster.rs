@@ -86,6 +86,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Gives a running DataNode a storage class.
+    pub fn set_class(&self, number: u32, class: &str) -> Result<()> {
+        let node = self.datanodes.get(&number).context("it is down")?;
+        node.set_labels(Some(class.to_owned()), false);
+        Ok(())
+    }
+
     /// Cuts the power of the NameNode.
     pub fn crash_namenode(&mut self) {
         self.world.crash_with("nn", Unsynced::Random);

@@ -47,13 +47,22 @@ fn has_packed_replica(world: &World, host: &str) -> bool {
     files.any(|(path, bytes)| path.iter().any(|part| part == "segments") && has_record(&bytes))
 }
 
+fn has_part(world: &World, host: &str) -> bool {
+    let has_label = |bytes: &[u8]| {
+        bytes
+            .last_chunk::<64>()
+            .is_some_and(|end| end.starts_with(b"BOOMRS16"))
+    };
+    world.stored(host).iter().any(|(_, bytes)| has_label(bytes))
+}
+
 #[test]
 fn synced_data_survives_all_features_and_faults() -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
     let count = number("BOOMFS_SIM_SEEDS", scaled(20)?)?;
     let faults = std::env::var("BOOMFS_EVERYTHING_FAULTS").unwrap_or_default();
     let failed = Mutex::new(BTreeSet::new());
-    let with_packing = AtomicU64::new(0);
+    let (with_packing, with_parts) = (AtomicU64::new(0), AtomicU64::new(0));
     // A short run can end before the first checkpoint packs a replica. Further seeds then make up for it.
     first(from..=from + 4 * count - 1, |seed| {
         if seed >= from + count && with_packing.load(Ordering::Relaxed) >= count / 2 {
@@ -62,6 +71,8 @@ fn synced_data_survives_all_features_and_faults() -> Result<()> {
         let (world, outcome) = simulate(&settings(seed, &faults));
         let packs = (0..4).any(|slot| has_packed_replica(&world, &format!("datanode-{slot}")));
         with_packing.fetch_add(packs.into(), Ordering::Relaxed);
+        let codes = (0..4).any(|slot| has_part(&world, &format!("datanode-{slot}")));
+        with_parts.fetch_add(codes.into(), Ordering::Relaxed);
         if std::env::var_os("BOOMFS_EVERYTHING_TRACE").is_some() {
             println!("{}", world.trace());
         }
@@ -83,7 +94,12 @@ fn synced_data_survives_all_features_and_faults() -> Result<()> {
     });
     let failed = failed.into_inner()?;
     ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
-    let with_packing = with_packing.into_inner();
+    let (with_packing, with_parts) = (with_packing.into_inner(), with_parts.into_inner());
+    println!("{with_parts} seeds coded a block");
+    ensure!(
+        with_parts >= count / 4,
+        "only {with_parts} seeds coded a block"
+    );
     ensure!(
         with_packing >= count / 2,
         "only {with_packing} seeds packed a replica"

@@ -10,6 +10,8 @@ use boomfs_client::{Caller, Client, Config};
 use boomfs_io::sim::{Unsynced, World};
 use boomfs_namenode::mutant::{Mutant, activate};
 use boomfs_namenode::{Reads, Timing};
+use boomfs_wire::frame::{read_message, write_message};
+use boomfs_wire::{FromNameNode, Peer, ToNameNode, role};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,6 +40,69 @@ fn a_client_writes_again_long_before_the_election_timeout() -> Result<()> {
                 "round {round}: {took:?} of simulated time"
             );
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_handshake_during_an_election_waits_for_its_result() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let group = Group::start(&world, 3, 0).await?;
+        world.set_latency_ms(1, 1);
+        let io = group.user("user")?;
+        let client = Client::observer(io.clone(), Config::new(group.addrs(), "user")).await?;
+        io.sleep(3 * SECOND).await;
+        let old = leader(&client).await?;
+        let follower = group.addr((old + 1) % 3);
+        let mut stream = io.connect(&follower, role::NAMENODE, SECOND).await?;
+        group.inject(Fault::Crash(old, Unsynced::Lost, 5_000));
+        // The follower has been refused by then, but must still honor the read lease.
+        io.sleep(Duration::from_millis(12)).await;
+        let hello = ToNameNode::Hello {
+            cluster: None,
+            peer: Peer::Observer { stale: false },
+        };
+        write_message(&mut stream, &hello, &[]).await?;
+        let new = loop {
+            match read_message(&mut stream).await?.context("no reply")?.0 {
+                FromNameNode::Welcome { .. } => break Some(follower),
+                FromNameNode::NotLeader { leader } => break leader,
+                _ => {}
+            }
+        };
+        assert_eq!(new, Some(group.addr(leader(&client).await?)));
+        Ok(())
+    })
+}
+
+#[test]
+fn reads_never_wait_for_a_lease_renewal() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let group = Group::start(&world, 3, 0).await?;
+        world.set_latency_ms(1, 1);
+        let io = group.user("user")?;
+        let client = Client::observer(io.clone(), Config::new(group.addrs(), "user")).await?;
+        io.sleep(3 * SECOND).await;
+        let mut times = Vec::new();
+        for n in 0..500 {
+            // Some reads are continuous, and some occasional.
+            if n >= 400 {
+                io.sleep(Duration::from_millis(n % 100)).await;
+            }
+            let (began, place) = (world.elapsed(), in_root("missing"));
+            let found = client.lookup(&Caller::default(), &place, false).await;
+            ensure!(found.is_err());
+            times.push(world.elapsed() - began);
+        }
+        // A renewal would add a round trip of 2 ms.
+        times.sort();
+        let (fastest, slowest) = (times[0], times[times.len() - 1]);
+        ensure!(
+            slowest - fastest < Duration::from_millis(2),
+            "{fastest:?} to {slowest:?} of simulated time"
+        );
         Ok(())
     })
 }

@@ -48,13 +48,13 @@ const MUTANTS: &[(&str, u64, Option<Mutant>)] = &[
     ),
     (
         "a slot is noted as decided before it is",
-        6,
+        3,
         Some(Mutant::NotesAppliedTooSoon),
     ),
-    ("one that lost its disk votes as before", 24, None),
+    ("one that lost its disk votes as before", 123, None),
     (
         "a retry is applied twice",
-        3,
+        9,
         Some(Mutant::Rule(
             "session_window(Session, max(Next, Ack + 1), Ack, Old)",
             "session_window(Session, Ack + 1, Ack, Old)",

@@ -61,6 +61,15 @@ impl<'a> Up<'a> {
         self.env.boomfs(&all)?.ok()
     }
 
+    /// Runs a script in the mount, in which `boomfs` finds this cluster. Returns its output.
+    pub fn sh(&self, script: &str) -> Result<String> {
+        let (data, mount) = (self.data.display(), self.mount.display());
+        let prefix = format!(
+            "export BOOMFS_DATA='{data}'; cd '{mount}'; boomfs() {{ \"$BOOMFS\" \"$@\"; }}"
+        );
+        self.env.script(&format!("{prefix}\n{script}"))?.ok()
+    }
+
     /// The output of `boomfs status --json`.
     pub fn status(&self) -> Result<Value> {
         Ok(serde_json::from_str(&self.boomfs(&["status", "--json"])?)?)

@@ -274,6 +274,71 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     up.stop()
 }
 
+/// T7.
+#[test]
+fn commands_work_with_restricted_certificates() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--partition", "/top/part"])?;
+    let all = namenode(&up)?;
+    let script = "umask 0; echo secret >outside; mkdir -p top/part/d top/d/e; chmod 777 top top/part; cd top; \
+        echo near >d/e/f; echo far >part/d/f; ln -s d/e dir; ln -s ../dir/../e/f d/relative; ln -s /part/d/f absolute; \
+        ln -s ../outside up; ln -s /outside out; ln -s loop loop";
+    env.sh(&up.mount, script)?;
+    up.boomfs(&["snapshot", "create", "/top/d", "s"])?;
+    fs::write(env.path("local"), "new\n")?;
+    let there = Machine {
+        config: env.path("config-guest"),
+    };
+    let token = up.boomfs(&["token", "guest", "--dir", "/top", "--queries"])?;
+    let words = |command: &'static str| {
+        let cluster = ["--namenodes", &all, "--token", token.trim()];
+        let mut words = Vec::from_iter(command.split(' '));
+        let at = if words[0] == "fs" { 1 } else { words.len() };
+        words.splice(at..at, cluster);
+        words
+    };
+    for (command, expected) in [
+        (
+            "fs cat /d/e/f /dir/f /d/relative /absolute /d/.snapshot/s/e/f",
+            "near\nnear\nnear\nfar\nnear\n",
+        ),
+        ("fs mkdir -p /part/d/x/y", ""),
+        ("fs put local /dir/put", ""),
+        ("fs mv /dir/put /d/moved", ""),
+        ("fs chmod 600 /d/moved", ""),
+        ("fs get /d/moved fetched", ""),
+        ("fs rm -r /part/d/x", ""),
+        ("fs ls /part/d", "f\n"),
+        (
+            "snapshot diff /top/d s",
+            "modified /top/d\nmodified /top/d/e\ncreated  /top/d/moved\n",
+        ),
+        (
+            "query --format csv --at /top/d/.snapshot/s ?r(P):-file(P);",
+            "P\n/top/d/e/f\n",
+        ),
+    ] {
+        assert_eq!(there.ran(&env, &words(command))?, expected, "{command}");
+    }
+    assert_eq!(fs::read_to_string(env.path("fetched"))?, "new\n");
+    ensure!(
+        there
+            .ran(&env, &words("snapshot list /top/d --json"))?
+            .contains(r#""name":"s""#)
+    );
+    for (command, expected) in [
+        ("fs cat /up", "no such"),
+        ("fs cat /out", "no such"),
+        ("fs cat /loop", "symbolic links"),
+        ("fs cat /d/e/f/g", "not a directory"),
+    ] {
+        let said = there.refused(&env, &words(command))?;
+        ensure!(said.contains(expected), "{command}: {said}");
+    }
+    up.stop()
+}
+
 /// T8.
 #[test]
 fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {

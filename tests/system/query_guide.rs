@@ -24,8 +24,19 @@ const TREE: &str = r#"
     echo outside > database/x.log
     echo tool > home/bob/tool.sh
     ln home/bob/tool.sh home/bob/same.sh
+    ln home/bob/tool.sh home/a.sh
     ln -s dump.tar data/latest
-    chown -R 1001 home/ann
+    ln -s ../home/bob/tool.sh data/tool
+    ln -s ../home/bob/absent data/broken
+    ln -s loop data/loop
+    "$BOOMFS" trash enable --data "$DATA"
+    head -c 7000 /dev/zero | tee data/deleted.log > home/ann/deleted.txt
+    sync data/deleted.log home/ann/deleted.txt database/x.log
+    rm data/deleted.log home/ann/deleted.txt
+    "$BOOMFS" fs --data "$DATA" clone /database/x.log /database/clone.log
+    setfacl -m u:daemon:rw,u:bin:r data/logs/1.log
+    setfacl -m u:daemon:rw,m::r data/logs/2.log
+    chown -R daemon home/ann
     chown -R 1002 home/bob
     chmod 4755 home/bob/tool.sh
     chmod 666 database/x.log
@@ -36,14 +47,14 @@ const TREE: &str = r#"
 const FUNCTIONS: &str = r#"
     boomfs() { "$BOOMFS" "$@" --data "$DATA" --format csv | tail -n +2; }
     files() { find . -type f "$@"; }
-    inodes() { files "$@" -printf '%i %U %s\n' | sort -u; }
+    inodes() { files "$@" -printf '%i %u %s\n' | sort -u; }
     bytes() { find "$1" ! -type d -print0 | du -bc --files0-from=- | tail -n 1 | cut -f 1; }
     descending() { sort -t, -k1,1nr -k2; }
     host=$(uname -n)
 "#;
 
 /// For each question, a filter for its output and a command that prints the same without a query.
-const ORACLES: [(&str, &str); 20] = [
+const ORACLES: [(&str, &str); 23] = [
     ("cat", r"files -printf '%s,/%P\n' | descending | head"),
     ("cat", r"files -printf '%Ts000000000,/%P\n' | sort | head"),
     ("cat", r"files -mtime -1 -printf '/%P\n' | sort"),
@@ -73,7 +84,7 @@ const ORACLES: [(&str, &str); 20] = [
     ),
     (
         "cat",
-        r"files -printf '%s.%f\n' | awk -F. -v OFS=, '{s[$NF] += $1} END {for (e in s) print s[e], e}' | descending",
+        r"files -printf '%i %s.%f\n' | sort -uk1,1 | cut -d' ' -f2 | awk -F. -v OFS=, '{s[$NF] += $1} END {for (e in s) print s[e], e}' | descending",
     ),
     (
         "cat",
@@ -88,12 +99,25 @@ const ORACLES: [(&str, &str); 20] = [
         "echo /data/dump.tar,$host",
     ),
     ("cut -d, -f1", "seq 0 1048576 3000000 | sed p"),
+    // The trash has 14,000 bytes, and the clone shares its 8.
     (
         "cut -d, -f2",
-        "inodes | awk '{s += $3} END {print s; print s}'",
+        "inodes | awk '{s += $3} END {s += 14000 - 8; print s; print s}'",
     ),
     ("cat", r#"files -printf "$host,/%P\n" | sort"#),
     ("cat", r"files -printf '/%P,2,3\n' | sort"),
+    (
+        "cat",
+        r"find . -type l ! -exec test -e {} \; -printf '/%P,%l\n' | sort",
+    ),
+    (
+        "cat",
+        "(cd home; inodes) | awk -v OFS=, '{s[$2] += $3} END {for (u in s) print u, s[u]}' | sort",
+    ),
+    (
+        "cat",
+        r"getfacl -Rse . | awk -F: '/^# file/ {p = substr($2, 2)} /^user:[^:].*effective:.w/ {print p, $2}' OFS=, | sed s,^,/,",
+    ),
 ];
 
 #[test]
@@ -109,12 +133,14 @@ fn example_queries_agree_with_find_and_du() -> Result<()> {
             "3",
             "--block-size",
             "1M",
+            "--partition",
+            "/home",
         ],
     )?;
     let (data, mount) = (up.data.display(), up.mount.display());
     let run = |script: &str| {
         env.script(&format!(
-            "export TZ=UTC DATA='{data}'; umask 022; cd '{mount}'{FUNCTIONS}{script}"
+            "export LC_ALL=C TZ=UTC DATA='{data}'; umask 022; cd '{mount}'{FUNCTIONS}{script}"
         ))
     };
     run(TREE)?.ok()?;
@@ -125,9 +151,7 @@ fn example_queries_agree_with_find_and_du() -> Result<()> {
     std::io::Write::write_all(&mut written, b"x")?;
     written.sync_all()?;
     written.set_modified(modified)?;
-    let (_, questions) = GUIDE
-        .split_once("## Twenty questions")
-        .context("no questions")?;
+    let (_, questions) = GUIDE.split_once("## Examples").context("no questions")?;
     let commands: Vec<&str> = questions
         .split("```")
         .filter_map(|block| block.strip_prefix("sh\n"))
@@ -181,13 +205,13 @@ fn the_guide_matches_the_catalog() -> Result<()> {
     }
     for query in [
         "sys_key('dentry', 1, 'Name'), not sys_key('dentry', 2)",
-        "sys_rule('detect_under_replicated_block', 'under_replicated', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
+        "sys_rule('detect_under_replicated_block', 'lacks_replicas', 'derive', S, T), glob(S, 'blocks/*:*'), ends_with(T, 'Have < Want;')",
         "sys_depends('detect_replica_without_block', 'unknown_replica', 'block', 'negated'), sys_depends(_, 'du', 'fqpath', Use)",
         "sys_stratum('fqpath', A, true), sys_stratum('file', B, false), A < B",
         "sys_relation('loan', Stable: true, Description: 'Alias of delegation.'), sys_column('realm', 1, 'Of')",
         "governing(Ballot), active_leader(Ballot), session(Badge: Id), session(CertId: Id)",
         "sys_memory('inode', Rows, Bytes), Rows > 0, Bytes > 0",
-        "sys_dataflow('under_replicated', 'view', Operators, Steps, TimeNs), Operators > 0, Steps > 0, TimeNs > 0",
+        "sys_dataflow('lacks_replicas', 'view', Operators, Steps, TimeNs), Operators > 0, Steps > 0, TimeNs > 0",
     ] {
         assert_eq!(ask(query)?.lines().count(), 1, "{query}");
     }

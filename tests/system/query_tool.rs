@@ -254,6 +254,106 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
 }
 
 #[test]
+fn totals_that_include_the_trash_have_a_warning() -> Result<()> {
+    with_tool(|tool| {
+        let warns = |body: &str| -> Result<bool> {
+            let ran = tool.shell(&format!("q '? r(sum<S>) :- {body};'"))?;
+            ensure!(ran.code == Some(0), "{ran}");
+            Ok(ran.stderr.contains("files in the trash"))
+        };
+        tool.up.boomfs(&["trash", "enable"])?;
+        tool.env
+            .sh(&tool.up.mount, "echo text | tee kept >gone; sync gone")?;
+        assert!(!warns("inode(Size: S)")?);
+        tool.env.sh(&tool.up.mount, "rm gone")?;
+        for (body, expected) in [
+            ("inode(Size: S)", true),
+            ("S := count<I> { inode(I, file) }", true),
+            ("inode(Size: S, Nlink: N), N > 0", false),
+            ("inode(I, Size: S), fqpath(_, I)", false),
+            ("inode(I, Size: S), notin orphan(I)", false),
+            ("entry(Size: S)", false),
+        ] {
+            assert_eq!(warns(body)?, expected, "{body}");
+        }
+        let data = tool.up.data.display().to_string();
+        let checked = tool.env.boomfs(&["fsck", "--data", &data])?;
+        ensure!(!checked.stderr.contains("trash"), "{checked}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_subscription_warns_if_its_time_stands_still() -> Result<()> {
+    with_tool(|tool| {
+        let data = tool.up.data.display().to_string();
+        let query = "? r(P) :- entry(P, Mtime: T), T < now() + 1d;";
+        for (more, expected) in [(None, true), (Some("--observer"), false)] {
+            let args = ["query", "--data", &data, "--watch", query]
+                .into_iter()
+                .chain(more);
+            let mut watch = tool.env.start(&Vec::from_iter(args))?;
+            watch.line(MINUTE, |line| line == "+ /")?;
+            eventually(MINUTE, "the warning", || {
+                let said = watch.stderr().concat();
+                ensure!(said.contains("add --observer") == expected, "{said}");
+                Ok(())
+            })?;
+            watch.stop(MINUTE)?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn print0_prints_the_bytes_of_paths() -> Result<()> {
+    with_tool(|tool| {
+        let names = r#"for n in 'a b' 'line\nbreak' '\377"' '\357\277\275ff' '=1' 'back\\slash'; do touch -- "$(printf "$n")"; done"#;
+        tool.env.sh(&tool.up.mount, names)?;
+        let mount = tool.up.mount.display();
+        let expected = tool.shell(&format!(
+            r"find '{mount}' -type f -printf '/%P\0' | LC_ALL=C sort -z | od -c"
+        ))?;
+        for head in ["P", "Size, Path: P"] {
+            let query = format!("? r({head}) :- entry(P, _, file, Size);");
+            let found = tool.shell(&format!("q --print0 '{query}' | LC_ALL=C sort -z | od -c"))?;
+            assert_eq!(found.stdout, expected.stdout, "{found}");
+        }
+        for (query, error) in [
+            ("? r(P, N) :- entry(P, N);", "one column"),
+            ("? r(S) :- entry(Size: S);", "needs strings"),
+            (r#"? S := "a\x00b";"#, "without NUL"),
+        ] {
+            let ran = tool.shell(&format!("q --print0 '{query}'"))?;
+            ensure!(
+                ran.code == Some(1) && ran.stdout.is_empty() && ran.stderr.contains(error),
+                "{ran}"
+            );
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn files_that_are_being_written_are_never_missing() -> Result<()> {
+    with_tool(|tool| {
+        let data = tool.up.data.display().to_string();
+        let query = "r(P) :- missing(_, I), fqpath(P, I); r(P) :- file(P), P == '/end'; ? r(P);";
+        let mut watch = tool
+            .env
+            .start(&["query", "--data", &data, "--watch", query])?;
+        watch.line(MINUTE, |line| line.starts_with("= "))?;
+        // Each change after a quiet period is sent at once.
+        let script = "for i in $(seq 20); do echo a >f$i; sync f$i; sleep 0.05; echo b >>f$i; sleep 0.05; done; touch end";
+        tool.env.sh(&tool.up.mount, script)?;
+        watch.line(MINUTE, |line| line == "+ /end")?;
+        assert_eq!(watch.stdout(), ["= P", "+ /end"]);
+        watch.stop(MINUTE)?;
+        Ok(())
+    })
+}
+
+#[test]
 fn doubtful_queries_run_with_a_warning() -> Result<()> {
     with_tool(|tool| {
         tool.env.sh(&tool.up.mount, "touch empty; echo text >f")?;
@@ -267,6 +367,12 @@ fn doubtful_queries_run_with_a_warning() -> Result<()> {
             (", T > 1700000000", "date("),
             (", now() - T > 3600", "nanoseconds"),
             (", P == 'f'", "absolute"),
+            (", P == '/.snapshot/s/f'", "--at"),
+            (", starts_with(P, '/d/.snapshot/')", "--at"),
+            (
+                ", symlink(_, L), notin file(normalize_path(P + '/' + L))",
+                "link_target",
+            ),
             (
                 ", M == 0o644, S < 100MB, now() - T < 1y, T > date('2020-01-01'), P != '/'",
                 "",

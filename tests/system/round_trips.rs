@@ -60,6 +60,8 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         let mut least = vec![[u64::MAX; 3]; costs.len()];
         for round in 0..ROUNDS {
             for ((name, _), least) in costs.iter().zip(&mut least) {
+                // After a change in a directory, the kernel may fetch its attributes for the next permission check.
+                std::fs::metadata(&dir)?;
                 let (before, received) = (requests(&up.mount)?, logged()?);
                 call(&name.replace("$D/", &format!("$D/{round}")))?;
                 let after = requests(&up.mount)?;

@@ -3,7 +3,8 @@
 use crate::query_tree::{PARTITIONS, TREE, watched};
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
-use boomfs_tests::{Mounts, Process, TestEnv, Up, eventually};
+use boomfs_drill::cluster::Cluster;
+use boomfs_tests::{Mounts, Port, Process, TestEnv, Up, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -304,6 +305,67 @@ fn a_relation_that_a_namenode_cannot_maintain_fails_only_its_readers() -> Result
     env.sh(&up.mount, "chown 5 d/1")?;
     commands.compare("usage_per_user")?;
     up.stop()
+}
+
+#[test]
+fn a_view_keeps_the_types_of_its_columns() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let commands = Commands::of(&env, &up);
+    env.sh(&up.mount, "echo hi >f")?;
+    let text = "? r(Kind, Mean: avg<S>) :- entry(Kind: Kind, Size: S);";
+    commands.run(&commands.create("means", text)?)?;
+    commands.refuses(&["query", "? means(_, Mean), Mean > 1MB;"], "float and int")?;
+    let found = commands.rows("? r(Mean) :- means(file, Mean), Mean > 2.5;")?;
+    assert_eq!(found, BTreeSet::from(["3.0".to_owned()]));
+    let described = commands.rows("\\d means")?;
+    assert_eq!(
+        Vec::from_iter(described),
+        ["0,Kind,string,false,", "1,Mean,float,false,"]
+    );
+    ensure!(
+        commands
+            .rows("\\d")?
+            .contains("means,view,Materialized view.")
+    );
+    commands.refuses(&commands.create("entry", text)?, "is a built-in relation")?;
+    up.stop()
+}
+
+#[test]
+fn a_query_that_waits_for_a_partition_does_not_hold_up_stale_reads() -> Result<()> {
+    let env = test_env()?;
+    let cluster = Cluster::start(&env.plan(1, 1))?;
+    let (root, port) = (cluster.addrs().join(","), Port::take()?);
+    let addr = port.addr();
+    let mut partition = env.start(&[
+        "namenode",
+        "--data",
+        "p",
+        "--listen",
+        &addr,
+        "--partition-of",
+        &root,
+    ])?;
+    partition.ready(MINUTE)?;
+    let commands = Commands {
+        env: &env,
+        cluster: ["--namenodes".to_owned(), root],
+    };
+    commands.run(&["partition", "add", "/p", &addr])?;
+    let mut observer = commands.observer(&[])?;
+    commands.run(&["view", "create", "usage_per_directory"])?;
+    partition.kill()?;
+    let stale = |query| ["query", "--observer", "--stale", "--format", "csv", query];
+    commands.refuses(
+        &stale("? symlink(Ino);"),
+        "the data for this query is not loaded",
+    )?;
+    let rows = commands.run(&stale("? r(Path) :- usage_per_directory(Path);"))?;
+    assert_eq!(rows, "Path\n/\n/p\n");
+    observer.stop(MINUTE)?;
+    Ok(())
 }
 
 /// T14.

@@ -4,6 +4,7 @@ mod answer;
 mod block;
 mod block_token;
 mod caller;
+mod changes;
 mod command;
 mod datanode;
 mod gateway;
@@ -16,11 +17,13 @@ mod query;
 mod read;
 pub mod role;
 mod status;
+mod stripe;
 
 pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
 pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
+pub use changes::{ChangeFilter, ChangePage, ChangePosition, ChangeRecord};
 pub use command::{CLONE_STEP, MAX_CLONED_BLOCKS, MAX_EXPECTED_NAMES, Op};
 pub use datanode::{
     FileRange, FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock,
@@ -39,6 +42,9 @@ pub use read::ReadOp;
 pub use status::{
     Identity, Impairment, NameNodeStatus, NodeStatus, ObserverInfo, Site, StatFs, Status,
     ViewReport,
+};
+pub use stripe::{
+    CodingState, CodingTask, ErasureCode, LocatedStripe, PART_GENERATION, PIECE, Stripe,
 };
 
 #[doc(hidden)]

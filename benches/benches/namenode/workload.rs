@@ -51,11 +51,14 @@ impl Step {
 
     /// Divides the operations of a round. A single request's latency depends on where the kernel has placed the
     /// threads, which changes between turns. Throughput needs one long turn, which includes merges and checkpoints.
+    /// Turns of `stat` are short and therefore noisy, so they are repeated.
     pub(crate) fn turns(self, in_flight: usize) -> impl Iterator<Item = Range<usize>> {
         let is_split = in_flight == 1 && self != Step::CreateInOneDirectory;
         let turns = if is_split { 5 } else { 1 };
         let size = self.operations(in_flight) / turns;
-        (0..turns).map(move |turn| turn * size..(turn + 1) * size)
+        let repeats = if self == Step::Stat { 20 } else { 1 };
+        let once = (0..turns).map(move |turn| turn * size..(turn + 1) * size);
+        std::iter::repeat_n(once, repeats).flatten()
     }
 }
 

@@ -2,9 +2,11 @@
 //!
 //! `links BOOMFS throughput MBIT RTT_MS` compares it with MooseFS and iperf3 on the same hosts.
 //! `links BOOMFS degraded MBIT RTT_MS` measures latency while one of four DataNodes is hung or slow.
+//! `links BOOMFS erasure MBIT RTT_MS` compares the code 6+3 with replicas, on three hosts with three disks each.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
 mod degraded;
+mod erasure;
 mod moosefs;
 mod setup;
 mod throughput;
@@ -14,7 +16,7 @@ use boomfs_drill::hosts::Links;
 use setup::Setup;
 use std::time::Duration;
 
-const USAGE: &str = "usage: links BOOMFS throughput|degraded MBIT RTT_MS";
+const USAGE: &str = "usage: links BOOMFS throughput|degraded|erasure MBIT RTT_MS";
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -30,6 +32,7 @@ fn main() -> Result<()> {
     match mode.as_str() {
         "throughput" => throughput::run(&mut Setup::start(binary, 3, links)?, &title),
         "degraded" => degraded::run(|| Setup::start(binary, 4, links)),
+        "erasure" => erasure::run(&mut Setup::start(binary, 0, links)?, &title, mbit.parse()?),
         _ => bail!(USAGE),
     }
 }

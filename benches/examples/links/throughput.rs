@@ -31,7 +31,7 @@ const WORK: [(&str, u32, &str); 4] = [
     ),
 ];
 
-fn shell(dir: &Path, script: &str) -> Result<Duration> {
+pub fn shell(dir: &Path, script: &str) -> Result<Duration> {
     std::fs::create_dir_all(dir)?;
     let (took, status) = timed(|| {
         Command::new("sh")

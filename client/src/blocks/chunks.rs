@@ -6,7 +6,7 @@
 
 use crate::blocks::connection::NodeError;
 use crate::blocks::pool::{Feature, Pool};
-use crate::blocks::replica::{read_replica, report_corrupt, verified};
+use crate::blocks::replica::{other_answer, read_replica, report_corrupt, verified};
 use crate::sync::Mutex;
 use boomfs_io::File;
 use boomfs_wire::{
@@ -94,7 +94,7 @@ impl<'a> ChunkRead<'a> {
         within: Duration,
     ) -> Result<(Bytes, u64), NodeError> {
         self.last.lock().checksums.clear();
-        if pool.lacks(node.node, Feature::Chunks) {
+        if pool.lacks(node.node, Feature::Chunks) || pool.part_at(at, want.start).is_some() {
             return read_replica(pool, node, at, want, within).await;
         }
         let mut short_circuit = want.end - want.start >= SHORT_CIRCUIT_BYTES
@@ -145,7 +145,7 @@ impl<'a> ChunkRead<'a> {
             file,
         } = answer
         else {
-            return Err(NodeError::unexpected(&answer));
+            return Err(other_answer(pool, conn, at, answer));
         };
         let check = |body: &Bytes| verified(start, &checksums, body, offset, len);
         let file = file.filter(|_| short_circuit);

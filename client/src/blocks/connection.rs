@@ -67,6 +67,16 @@ impl NodeError {
         matches!(self, NodeError::Failed(failure) if failure.errno == BLOCK_TOKEN_EXPIRED)
     }
 
+    /// The DataNode has said where the parts of an erasure-coded block are.
+    pub fn is_redirect(&self) -> bool {
+        matches!(self, NodeError::Failed(failure) if failure.errno == errno::EREMOTE)
+    }
+
+    /// The DataNode cannot reach enough parts of an erasure-coded block, which may return.
+    pub fn lacks_parts(&self) -> bool {
+        matches!(self, NodeError::Failed(failure) if failure.errno == errno::EHOSTUNREACH)
+    }
+
     /// The DataNode was skipped. This is not a timeout, so it does not prolong the exclusion.
     pub fn excluded() -> NodeError {
         NodeError::Broken(

@@ -213,7 +213,9 @@ impl<'a> Fetch<'a> {
             if let Some(block) = block
                 && at < data_end
             {
-                let end = data_end.min(at + MAX_READ);
+                let part = self.pool.part_at(block, at - block_start);
+                let part_end = part.map_or(u64::MAX, |part| block_start.saturating_add(part.end));
+                let end = data_end.min(at + MAX_READ).min(part_end);
                 let began_ns = self.pool.io.mono_ns();
                 let bytes = self.any_replica(block, at - block_start, end - at).await?;
                 if gathered.is_empty() && end == range.end {
@@ -252,7 +254,8 @@ impl<'a> Fetch<'a> {
                 .push(format!("block {} has no live replica", block.block));
         }
         let io = &self.meta.io;
-        let mut untried = self.nearest_first(&block.nodes).into_iter().peekable();
+        let mut untried = self.sources(block, offset).into_iter().peekable();
+        let mut is_redirected = false;
         // `FuturesUnordered` would yield after its first poll, which wakes another thread.
         let (mut reads, mut running) = (Vec::new(), Vec::new());
         self.keep_timer_pending();
@@ -298,8 +301,12 @@ impl<'a> Fetch<'a> {
                     bytes.len(),
                     block.block
                 )),
+                Err(error) if error.is_redirect() && !is_redirected => {
+                    is_redirected = true;
+                    untried = self.sources(block, offset).into_iter().peekable();
+                }
                 Err(error) => {
-                    failed.all_answered &= !error.is_unanswered() && !error.is_shortage();
+                    failed.all_answered &= !error.is_unanswered() && !error.is_shortage() && !error.lacks_parts();
                     failed.expired |= error.is_expiry();
                     failed.reasons.push(format!(
                         "block {} from DataNode {} at {}: {error}",
@@ -340,14 +347,12 @@ impl<'a> Fetch<'a> {
     fn hedges(&self, read: &Started, next: &NodeAddr) -> bool {
         let pool = self.pool;
         let waited = Duration::from_nanos(pool.io.mono_ns() - read.at_ns);
-        let is_suspect =
-            |node: &NodeAddr| pool.is_demoted(&node.addr) || pool.health.is_impaired(node.node);
         if waited >= limits::HEDGE_OVERDUE {
             pool.health.note_wait();
         }
         let delivered = pool.meter(&read.node.addr).received() - read.received;
         // Another read has found the DataNode slow since this one began.
-        let has_better = is_suspect(read.node) && !is_suspect(next);
+        let has_better = self.is_suspect(read.node) && !self.is_suspect(next);
         !pool.had_shortage() && (has_better || pool.hedging.lock().admit(waited, delivered))
     }
 
@@ -371,6 +376,22 @@ impl<'a> Fetch<'a> {
                 pool.health.note_wait();
             }
         }
+    }
+
+    /// The DataNodes to try for an offset. For a coded block, the holder of its part comes first. The others would have to
+    /// decode it, and take turns at that.
+    fn sources<'n>(&self, block: &'n LocatedBlock, offset: u64) -> Vec<&'n NodeAddr> {
+        let mut nodes = self.nearest_first(&block.nodes);
+        if let Some(part) = self.pool.part_at(block, offset) {
+            let turn = (offset / MAX_READ) as usize % nodes.len().max(1);
+            nodes.rotate_left(turn);
+            nodes.sort_by_key(|node| (self.is_suspect(node), !part.holders.contains(&node.node)));
+        }
+        nodes
+    }
+
+    fn is_suspect(&self, node: &NodeAddr) -> bool {
+        self.pool.is_demoted(&node.addr) || self.pool.health.is_impaired(node.node)
     }
 
     /// Orders replicas: local ones first, impaired and recently failed ones last, otherwise shuffled per reader.

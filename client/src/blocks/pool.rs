@@ -4,6 +4,7 @@ use crate::blocks::budget::Budgets;
 use crate::blocks::connection::{Counters, DataConn, NodeError};
 use crate::blocks::health::Health;
 use crate::blocks::hedging::Hedging;
+use crate::blocks::stripes::{DataPart, Stripes};
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
@@ -45,6 +46,7 @@ pub struct Pool {
     lacking: Mutex<BTreeMap<(NodeId, Feature), u64>>,
     /// DataNodes that reads try first.
     pub local: Mutex<BTreeSet<NodeId>>,
+    pub stripes: Stripes,
     pub traffic: Arc<Counters>,
     seed: OnceLock<u64>,
 }
@@ -64,6 +66,7 @@ impl Pool {
             silent: Mutex::default(),
             lacking: Mutex::default(),
             local: Mutex::default(),
+            stripes: Stripes::default(),
             traffic: Arc::default(),
             seed: OnceLock::new(),
         }
@@ -145,6 +148,11 @@ impl Pool {
                 }
             }
         })
+    }
+
+    /// The data part at an offset, if the block is known to be erasure-coded.
+    pub fn part_at(&self, at: &boomfs_wire::LocatedBlock, offset: u64) -> Option<DataPart> {
+        self.stripes.part_at(at.block, offset, self.io.mono_ns())
     }
 
     /// The traffic of all connections to a DataNode.

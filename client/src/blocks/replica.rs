@@ -3,7 +3,7 @@
 use crate::blocks::connection::{DataConn, NodeError};
 use crate::blocks::pool::Pool;
 use crate::limits;
-use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, NodeAddr, ToDataNode};
+use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, NodeAddr, ToDataNode, errno};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -17,13 +17,24 @@ pub async fn read_replica(
     within: std::time::Duration,
 ) -> Result<(Bytes, u64), NodeError> {
     let (block, offset, len) = (at.block, want.start, want.end - want.start);
-    let message = ToDataNode::Read {
-        cluster: pool.cluster,
-        block,
-        generation: at.generation,
-        offset,
-        length: len,
-        grant: at.grant.clone(),
+    let (cluster, generation, length, grant) = (pool.cluster, at.generation, len, at.grant.clone());
+    let message = match pool.part_at(at, offset) {
+        Some(_) => ToDataNode::ReadCoded {
+            cluster,
+            block,
+            generation,
+            offset,
+            length,
+            grant,
+        },
+        None => ToDataNode::Read {
+            cluster,
+            block,
+            generation,
+            offset,
+            length,
+            grant,
+        },
     };
     let (conn, answer, body) = pool.call(&node.addr, &message, &[], within).await?;
     let FromDataNode::Data {
@@ -32,7 +43,7 @@ pub async fn read_replica(
         length,
     } = answer
     else {
-        return Err(NodeError::unexpected(&answer));
+        return Err(other_answer(pool, conn, at, answer));
     };
     match verified(start, &checksums, &body, offset, len) {
         Ok(bytes) => {
@@ -41,6 +52,29 @@ pub async fn read_replica(
         }
         Err(why) => Err(report_corrupt(pool, conn, node, at, why).await),
     }
+}
+
+/// The error for an answer without data. If the block is erasure-coded, the next read of it knows where to go.
+pub fn other_answer(
+    pool: &Pool,
+    conn: DataConn,
+    at: &LocatedBlock,
+    answer: FromDataNode,
+) -> NodeError {
+    let FromDataNode::Coded {
+        part_bytes,
+        holders,
+    } = answer
+    else {
+        return NodeError::unexpected(&answer);
+    };
+    pool.put_back(conn);
+    pool.stripes
+        .learn(at.block, part_bytes, holders, pool.io.mono_ns());
+    NodeError::Failed(errno::failure(
+        errno::EREMOTE,
+        "another DataNode has this part of the block",
+    ))
 }
 
 /// Asks the DataNode to verify a replica. No reply is read, so the connection is not reused.

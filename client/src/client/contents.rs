@@ -11,6 +11,7 @@ use crate::files::tasks::flush_many;
 use boomfs_wire::{Caller, Ino, NodeId, Seek};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 impl Client {
     /// Drops a file's cached block locations and readahead. Call this if another client may have changed the file.
@@ -22,6 +23,12 @@ impl Client {
     /// share cached block locations; see [`Client::forget_places`].
     pub async fn open_read(&self, ino: Ino) -> Result<FileReader, Error> {
         Ok(FileReader::new(&self.router.of(ino).await?.files, ino))
+    }
+
+    /// Has the NameNode record that a file was read today, within a few seconds or when the client is closed. With
+    /// `atime_age`, the file's `atime` follows as with `relatime`, for a read that long ago.
+    pub fn note_read(&self, ino: Ino, atime_age: Option<Duration>) {
+        self.router.known(ino).files.reads.note(ino, atime_age);
     }
 
     /// Locates a range of a file that has had this [`Attr::contents`], for a reader that must not see later blocks.
@@ -112,8 +119,10 @@ impl Client {
         let slot = layers.files.table.slot(ino);
         // Data that was acknowledged before the session expired can be synced without the lease.
         slot.forget_lost();
-        if let Some(writer) = self.writer(ino) {
-            return writer.fsync().await;
+        if let Some(writer) = self.writer(ino)
+            && writer.fsync_if_leased().await?
+        {
+            return Ok(());
         }
         // Syncing the surviving data must not hide a loss.
         slot.check()?;
@@ -131,7 +140,7 @@ impl Client {
         for layers in self.router.all() {
             let writers = layers.files.table.writers().into_iter();
             let handles = writers.map(|w| FileWriter::of(&layers.files, w)).collect();
-            result = result.and(flush_many(handles, |handle| handle.fsync()).await);
+            result = result.and(flush_many(handles, |handle| handle.fsync_if_leased()).await);
             let closed = layers.blocks.closed.lock().all();
             for ino in layers.blocks.sync_closed(closed).await {
                 result = result.and(self.sync_file(&Caller::CHECKED, ino).await);

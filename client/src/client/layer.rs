@@ -10,6 +10,9 @@ use boomfs_wire::{Answer, At, Caller, ClusterId, Ino, Op, ReadOp, SessionId};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// How long closing a client spends on reporting its reads.
+const LAST_REPORT: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// A session with the NameNodes, and one with each further partition that it uses. Clones share them.
 ///
 /// # Errors
@@ -152,6 +155,8 @@ impl Client {
 
 async fn close(Layers { meta, files, .. }: &Layers) -> Result<(), Error> {
     let mut result = flush_many(files.table.writers(), force_close).await;
+    // The last read times are not worth a long wait.
+    let _ = meta.io.timeout(LAST_REPORT, files.reads.send()).await;
     if meta.session.id() != SessionId(0) {
         meta.session.closing();
         match meta.command(&Caller::CHECKED, Op::CloseSession, None).await {

@@ -256,7 +256,7 @@ impl State {
                     Seek::Hole => u64::MAX,
                 },
             },
-            ToDataNode::Probe { .. } => return Reply::Cut,
+            ToDataNode::ReadCoded { .. } | ToDataNode::Probe { .. } => return Reply::Cut,
             ToDataNode::Suspect { block, .. } => {
                 me.suspected.push(block);
                 return Reply::Nothing;

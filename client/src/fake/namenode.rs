@@ -71,6 +71,15 @@ impl Conn {
             if self.fake.state().stopped.contains(&self.host) {
                 continue;
             }
+            let delay = self.fake.state().probe_delay;
+            if let Some(ToNameNode::Hello {
+                peer: Peer::Observer { .. },
+                ..
+            }) = message
+                && !delay.is_zero()
+            {
+                self.fake.world.node(&self.host).sleep(delay).await;
+            }
             greeted = true;
             let Some(answers) = self.handle(message) else {
                 break;

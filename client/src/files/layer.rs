@@ -4,6 +4,7 @@ use crate::blocks::layer::Blocks;
 use crate::files::closing::BackgroundCloses;
 use crate::files::locks::manager::{Locks, SharedLockState};
 use crate::files::prefetch::Prefetches;
+use crate::files::read_reports::ReadReports;
 use crate::files::table::FileTable;
 use crate::files::tasks::{flush_many, force_close};
 use crate::files::writeback::Writeback;
@@ -25,6 +26,7 @@ pub struct Files {
     pub writeback: Arc<Writeback>,
     pub closings: Arc<BackgroundCloses>,
     pub locks: Arc<Locks>,
+    pub reads: Arc<ReadReports>,
     pub(super) prefetches: Prefetches,
 }
 
@@ -45,6 +47,7 @@ impl Files {
                 Arc::clone(shared),
             )),
             table,
+            reads: Arc::new(ReadReports::new(Arc::clone(meta))),
             prefetches: Prefetches::new(Arc::clone(blocks)),
         });
         let (session, io) = (Arc::clone(&meta.session), meta.io.clone());

@@ -45,9 +45,9 @@ pub fn force_close((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>
 
 /// Flushes files, a bounded number at a time, and returns the first error after all have ended. `flush` must start its
 /// work when called, without being polled.
-pub async fn flush_many<T>(
+pub async fn flush_many<T, R>(
     writers: Vec<T>,
-    flush: fn(T) -> Boxed<'static, Result<(), Error>>,
+    flush: fn(T) -> Boxed<'static, Result<R, Error>>,
 ) -> Result<(), Error> {
     let mut result = Ok(());
     let mut running = VecDeque::new();
@@ -56,11 +56,11 @@ pub async fn flush_many<T>(
         if running.len() >= limits::PARALLEL_FLUSHES
             && let Some(oldest) = running.pop_front()
         {
-            result = result.and(oldest.await);
+            result = result.and(oldest.await.map(drop));
         }
     }
     for flush in running {
-        result = result.and(flush.await);
+        result = result.and(flush.await.map(drop));
     }
     result
 }

@@ -164,6 +164,17 @@ impl FileWriter {
         self.sync(Flush::DataToDisk)
     }
 
+    /// Like [`fsync`](FileWriter::fsync), for a handle that does not count as an open. It cannot reacquire the lease,
+    /// so it returns false if the writer has ended. The data is then among that of the closed files.
+    pub(crate) fn fsync_if_leased(&self) -> Boxed<'static, Result<bool, Error>> {
+        self.detach("fsync", |this| async move {
+            let Some((writer, _gate)) = this.turn().await? else {
+                return Ok(false);
+            };
+            writer.flush_with(Flush::ToDisk).await.map(|()| true)
+        })
+    }
+
     fn sync(&self, how: Flush) -> Boxed<'static, Result<(), Error>> {
         self.detach("fsync", |this| async move {
             let turn = match this.turn().await? {

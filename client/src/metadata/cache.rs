@@ -454,7 +454,7 @@ impl Cache {
             ticket: self.delegations.issue_ticket(&op, &[file]),
             changes: vec![file],
         };
-        let mut command = Command::<Tag>::new(&Caller::CHECKED, op, commit.epoch);
+        let mut command = Command::<Tag>::new(&commit.caller, op, commit.epoch);
         command.at_ns = Some(at_ns);
         command.tag.prediction = Some(Box::new(prediction));
         command

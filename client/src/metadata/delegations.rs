@@ -94,6 +94,18 @@ impl Delegations {
         }
     }
 
+    /// Shows a read in a cached file's `atime`, as `rules/reads/report_reads.olg` will.
+    pub fn note_read(&mut self, ino: Ino, at_ns: i64) {
+        const DAY_NS: i64 = 86_400_000_000_000;
+        if let Some(CachedInode { attr, .. }) = self.inodes.get_mut(&ino)
+            && attr.atime_ns < at_ns
+            && attr.ctime_ns <= at_ns
+            && attr.atime_ns <= attr.mtime_ns.max(attr.ctime_ns).max(at_ns - DAY_NS)
+        {
+            attr.atime_ns = at_ns;
+        }
+    }
+
     /// The target of a name in a cached directory. `None` if it is unknown.
     pub fn entry(&self, at: &At) -> Option<Target> {
         let [name] = at.path.as_slice() else {
@@ -377,6 +389,7 @@ impl Delegations {
             | ReadOp::Status
             | ReadOp::Impairments
             | ReadOp::Identify
+            | ReadOp::Changes { .. }
             | ReadOp::CallBack => return 0,
             // Longer paths and unlisted requests may depend on any queued command.
             _ => self.undecided.last(),

@@ -99,6 +99,13 @@ impl Metadata {
         self.session.state()
     }
 
+    /// The timestamp of a read that long ago, which also updates the file's cached `atime`.
+    pub fn stamp_read(&self, ino: Ino, age: Duration) -> i64 {
+        let at_ns = self.timestamp() - nanos(age).cast_signed();
+        self.state().hooks.delegations.note_read(ino, at_ns);
+        at_ns
+    }
+
     /// The timestamp of a write.
     pub fn timestamp(&self) -> i64 {
         let (wall_ns, mono_ns) = (self.io.now_ns(), self.io.mono_ns());

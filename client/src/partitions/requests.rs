@@ -41,8 +41,8 @@ fn junction(attr: &Attr) -> Option<u32> {
 }
 
 impl Router {
-    /// Runs a command in the partition of its target. One without a target goes to `own`.
-    pub fn command<'a>(
+    /// [`Router::command`], for paths that a NameNode will resolve.
+    pub(super) fn route_command<'a>(
         &'a self,
         own: &'a Layers,
         caller: &'a Caller,
@@ -109,8 +109,8 @@ impl Router {
         })
     }
 
-    /// Like [`Router::command`], for a read request.
-    pub fn read<'a>(
+    /// Like [`Router::route_command`], for a read request.
+    pub(super) fn route_read<'a>(
         &'a self,
         own: &'a Layers,
         caller: &'a Caller,

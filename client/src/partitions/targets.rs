@@ -56,6 +56,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::Punch { ino, .. }
         | Op::CopyBlock { ino, .. }
         | Op::SetReplication { ino, .. }
+        | Op::SetErasureCode { ino, .. }
         | Op::OpenStream { ino, .. }
         | Op::FenceStream { ino, .. }
         | Op::AcquireStreamLease { ino, .. }

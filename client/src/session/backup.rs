@@ -73,7 +73,7 @@ async fn find_leader(io: &Io, config: &Config) -> Result<Connection, Error> {
     loop {
         let (mut addrs, mut reasons) = (config.namenodes.clone(), Vec::new());
         while let Some(addr) = addrs.get(reasons.len()).cloned() {
-            let mut reply = handshake(io, &addr, hello, || ()).await;
+            let mut reply = handshake(io, &addr, hello).await;
             if matches!(&reply, Handshake::NotLeader(Some(leader)) if unreachable.contains(leader))
             {
                 reply = relayed_handshake(io, &addr, hello).await;

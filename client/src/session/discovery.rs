@@ -7,7 +7,9 @@
 
 use crate::limits;
 use crate::retry::{Backoff, nanos};
-use crate::session::handshake::{Connection, Handshake, handshake};
+use crate::session::handshake::{
+    Connecting, Connection, Handshake, connect, greet, handshake, probe,
+};
 use crate::session::hooks::Hooks;
 use crate::session::layer::{Phase, Session};
 use crate::session::relay::relayed_handshake;
@@ -93,6 +95,8 @@ struct AttemptResult {
     addr: String,
     purpose: Purpose,
     reply: Handshake,
+    /// After a probe, the connection on which the session can attach.
+    next: Option<Connecting>,
 }
 
 /// A search for the leader. Dropping it cancels all attempts.
@@ -158,10 +162,16 @@ impl<H: Hooks> Discovery<H> {
         } else {
             Purpose::Probe
         };
-        self.spawn(addr, wait, purpose);
+        self.spawn(addr, wait, purpose, None);
     }
 
-    fn spawn(&mut self, addr: &str, wait: Duration, purpose: Purpose) -> Option<AbortHandle> {
+    fn spawn(
+        &mut self,
+        addr: &str,
+        wait: Duration,
+        purpose: Purpose,
+        connecting: Option<Connecting>,
+    ) -> Option<AbortHandle> {
         let candidate = self.candidates.get(addr)?;
         let (session, wake) = (Arc::clone(&self.session), Arc::clone(&candidate.wake));
         let addr = addr.to_owned();
@@ -173,17 +183,12 @@ impl<H: Hooks> Discovery<H> {
                     () = session.io.sleep(wait) => {}
                 }
             }
-            let hello =
-                || session.hello(!matches!(purpose, Purpose::Probe | Purpose::RelayedProbe));
-            let connected = || session.note_error(&addr, "connected, but no handshake reply yet");
-            let reply = match purpose.is_relayed() {
-                true => Box::pin(relayed_handshake(&session.io, &addr, hello)).await,
-                false => handshake(&session.io, &addr, hello, connected).await,
-            };
+            let (reply, next) = session.attempt(&addr, purpose, connecting).await;
             AttemptResult {
                 addr,
                 purpose,
                 reply,
+                next,
             }
         }))
     }
@@ -209,6 +214,7 @@ impl<H: Hooks> Discovery<H> {
             addr,
             purpose,
             reply,
+            next,
         } = tried;
         if purpose == Purpose::RelayedProbe {
             return self.take_relayed(&addr, reply).map(Ok);
@@ -237,7 +243,7 @@ impl<H: Hooks> Discovery<H> {
                 return Some(Ok(Found::Leader(connection)));
             }
             Handshake::Welcome(connection) => {
-                self.attach(&connection);
+                self.attach(&connection, next);
                 return None;
             }
             Handshake::Refused(failure)
@@ -303,7 +309,7 @@ impl<H: Hooks> Discovery<H> {
         let is_due = now_ns - *since_ns >= nanos(limits::RELAY_AFTER);
         if is_due && !has_answered && self.attaching.is_none() && !candidate.is_relaying {
             (*since_ns, candidate.is_relaying) = (now_ns, true);
-            self.spawn(follower, Duration::ZERO, Purpose::RelayedProbe);
+            self.spawn(follower, Duration::ZERO, Purpose::RelayedProbe, None);
         }
     }
 
@@ -320,7 +326,7 @@ impl<H: Hooks> Discovery<H> {
             return Some(Found::Detour);
         }
         if !self.is_superseded(&connection) {
-            self.attach(&connection);
+            self.attach(&connection, None);
         }
         None
     }
@@ -339,7 +345,7 @@ impl<H: Hooks> Discovery<H> {
     }
 
     /// Attaches the session to a NameNode that accepted a probe.
-    fn attach(&mut self, asked: &Connection) {
+    fn attach(&mut self, asked: &Connection, connecting: Option<Connecting>) {
         if let Some(given_up) = self.attaching.take() {
             given_up.task.abort();
             if !given_up.is_relayed {
@@ -352,6 +358,7 @@ impl<H: Hooks> Discovery<H> {
             &asked.addr,
             Duration::ZERO,
             Purpose::AttachToLeader { number, is_relayed },
+            connecting,
         );
         self.attaching = task.map(|task| Attaching {
             is_relayed,
@@ -422,6 +429,33 @@ impl<H: Hooks> Discovery<H> {
 }
 
 impl<H: Hooks> Session<H> {
+    /// One handshake, on `connecting` or a new connection. A probe also returns the connection to attach on.
+    async fn attempt(
+        &self,
+        addr: &str,
+        purpose: Purpose,
+        connecting: Option<Connecting>,
+    ) -> (Handshake, Option<Connecting>) {
+        let io = &self.io;
+        let hello = || self.hello(!matches!(purpose, Purpose::Probe | Purpose::RelayedProbe));
+        if purpose.is_relayed() {
+            return (Box::pin(relayed_handshake(io, addr, hello)).await, None);
+        }
+        let began_ns = io.mono_ns();
+        let stream = match connecting.unwrap_or_else(|| connect(io, addr)).await {
+            Ok(stream) => stream,
+            Err(failed) => return (failed, None),
+        };
+        self.note_error(addr, "connected, but no handshake reply yet");
+        if purpose != Purpose::Probe {
+            return (greet(io, stream, addr, hello()).await, None);
+        }
+        // Connecting took two round trips, and a reply that is not held takes one.
+        let patience = Duration::from_nanos(io.mono_ns() - began_ns);
+        let (reply, next) = probe(io, stream, addr, hello(), patience).await;
+        (reply, Some(next))
+    }
+
     /// The handshake message, which either attaches the session or only probes for the leader.
     fn hello(&self, attach: bool) -> ToNameNode {
         let state = self.state();
@@ -450,7 +484,7 @@ impl<H: Hooks> Session<H> {
             let known = self.state().addresses.candidates();
             for addr in known {
                 if let Handshake::Welcome(_) =
-                    handshake(&self.io, &addr, || self.hello(false), || ()).await
+                    handshake(&self.io, &addr, || self.hello(false)).await
                 {
                     return;
                 }

@@ -1,12 +1,14 @@
 //! Connecting to one NameNode and exchanging `Hello` and `Welcome`.
 
 use crate::limits;
-use boomfs_io::{Io, ReadHalf, Stream, WriteHalf};
+use boomfs_io::{Boxed, Io, ReadHalf, Stream, WriteHalf};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{
     ClusterId, Failure, FromNameNode, OTHER_CLUSTER, SessionId, ToNameNode, errno, role,
 };
+use std::future::{pending, ready};
 use std::io::ErrorKind;
+use std::time::Duration;
 use tokio::io::BufReader;
 
 /// An established connection and the contents of its `Welcome`.
@@ -35,24 +37,55 @@ pub enum Handshake {
     Unreachable(String),
 }
 
-/// Connects, calls `connected`, then performs the handshake.
-pub async fn handshake(
+/// A connection attempt, which begins when it is first polled.
+pub type Connecting = Boxed<'static, Result<Stream, Handshake>>;
+
+pub fn connect(io: &Io, addr: &str) -> Connecting {
+    let (io, addr) = (io.clone(), addr.to_owned());
+    Box::pin(async move {
+        let connecting = io.connect(&addr, role::NAMENODE, limits::CONNECT_DEADLINE);
+        connecting.await.map_err(|e| match e.kind() {
+            // A NameNode of another cluster may be using the address temporarily.
+            ErrorKind::PermissionDenied => {
+                Handshake::Refused(errno::failure(OTHER_CLUSTER, e.to_string()))
+            }
+            _ => Handshake::Unreachable(e.to_string()),
+        })
+    })
+}
+
+/// Connects, then performs the handshake.
+pub async fn handshake(io: &Io, addr: &str, hello: impl FnOnce() -> ToNameNode) -> Handshake {
+    match connect(io, addr).await {
+        Ok(stream) => greet(io, stream, addr, hello()).await,
+        Err(failed) => failed,
+    }
+}
+
+/// Like [`greet`], and also returns the attempt for a second connection.
+///
+/// A NameNode holds its reply during an election. If the reply takes longer than `patience`, the attempt begins, so
+/// that its TLS handshake does not add to the failover time.
+pub async fn probe(
     io: &Io,
+    stream: Stream,
     addr: &str,
-    hello: impl FnOnce() -> ToNameNode,
-    connected: impl FnOnce(),
-) -> Handshake {
-    let connecting = io.connect(addr, role::NAMENODE, limits::CONNECT_DEADLINE);
-    let stream = match connecting.await {
-        Ok(stream) => stream,
-        // A NameNode of another cluster may be using the address temporarily.
-        Err(e) if e.kind() == ErrorKind::PermissionDenied => {
-            return Handshake::Refused(errno::failure(OTHER_CLUSTER, e.to_string()));
-        }
-        Err(e) => return Handshake::Unreachable(e.to_string()),
+    hello: ToNameNode,
+    patience: Duration,
+) -> (Handshake, Connecting) {
+    let mut second = connect(io, addr);
+    let prepare = async {
+        io.sleep(patience).await;
+        let outcome = second.as_mut().await;
+        second = Box::pin(ready(outcome));
+        pending().await
     };
-    connected();
-    greet(io, stream, addr, hello()).await
+    let reply = tokio::select! {
+        biased;
+        reply = greet(io, stream, addr, hello) => reply,
+        never = prepare => never,
+    };
+    (reply, second)
 }
 
 /// Performs the handshake on an authenticated stream.

@@ -57,7 +57,7 @@ async fn connect<H: Hooks>(session: &Session<H>, addr: &str) -> Result<Connectio
         cluster: Some(session.cluster()),
         peer: Peer::Observer { stale: true },
     };
-    let connecting = handshake(&session.io, addr, hello, || ());
+    let connecting = handshake(&session.io, addr, hello);
     match session
         .io
         .timeout(limits::REFERRAL_CONNECT, connecting)

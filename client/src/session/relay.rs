@@ -20,7 +20,7 @@ pub async fn relayed_handshake(
         cluster: None,
         peer: Peer::Observer { stale: true },
     };
-    let outer = match handshake(io, follower, observe, || ()).await {
+    let outer = match handshake(io, follower, observe).await {
         Handshake::Welcome(connection) => connection,
         other => return other,
     };

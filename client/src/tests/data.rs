@@ -585,6 +585,31 @@ fn fsync_without_data_loss_is_retried_when_replicas_return() {
     });
 }
 
+/// The kernel releases a file after `close` has returned, so `echo >>file; sync file` overlaps the two.
+#[test]
+fn sync_during_the_last_close_survives_a_failed_replica() {
+    for (delay_ms, syncs_all) in (0..12).flat_map(|ms| [(ms, false), (ms, true)]) {
+        writing(20, 3, 1 << 20, async |fake, client, writer| {
+            let ino = writer.ino();
+            writer.write_at(0, pattern(1, 5000)).await.unwrap();
+            writer.flush().await.unwrap();
+            let closing = writer.close();
+            let io = fake.world.node("client");
+            let syncing = async {
+                io.sleep(Duration::from_millis(delay_ms)).await;
+                fake.state().nodes.get_mut(&NodeId(3)).unwrap().dead = true;
+                match syncs_all {
+                    true => client.sync_all().await,
+                    false => client.sync_file(&root(), ino).await,
+                }
+            };
+            tokio::try_join!(closing, syncing).unwrap();
+            lose_power(fake, &[1, 2]);
+            assert_eq!(fake.contents(ino), pattern(1, 5000));
+        });
+    }
+}
+
 /// S28.
 #[test]
 fn excluded_datanode_is_retried_when_others_fail() {

@@ -191,6 +191,47 @@ fn leader_with_two_addresses_gets_one_session_handshake() {
 }
 
 #[test]
+fn the_session_connects_while_a_probe_is_held() {
+    let [prompt_ms, held_ms] = [0, 300].map(|delay_ms| {
+        let mut took = Duration::ZERO;
+        with_three(30, async |fake| {
+            fake.world.set_latency_ms(10, 10);
+            fake.state().probe_delay = Duration::from_millis(delay_ms);
+            let (start, io) = (fake.world.elapsed(), fake.world.node("client"));
+            let _client = Client::connect(io, config(&[NAMENODE, "absent:1"]))
+                .await
+                .unwrap();
+            took = fake.world.elapsed() - start - fake.state().probe_delay;
+            assert_eq!(fake.state().next_conn, 2);
+        });
+        took.as_millis()
+    });
+    assert!(held_ms + 15 < prompt_ms, "{held_ms} {prompt_ms}");
+}
+
+#[test]
+fn a_probe_that_is_answered_at_once_uses_one_connection() {
+    with_three(31, async |fake| {
+        fake.world.set_latency_ms(10, 10);
+        fake.elect("");
+        let io = fake.world.node("client");
+        assert!(
+            Client::connect(io.clone(), config(&[NAMENODE, SECOND]))
+                .await
+                .is_err()
+        );
+        let state = fake.state();
+        let probes: u64 = state.hellos.values().sum();
+        // The last two may not have sent their handshakes.
+        assert!(
+            probes > 8 && state.next_conn <= probes + 2,
+            "{probes} {}",
+            state.next_conn
+        );
+    });
+}
+
+#[test]
 fn a_watched_query_starts_again_at_the_next_leader() {
     with_three(29, async |fake| {
         let client = fake.client_of_three().await;

@@ -6,16 +6,16 @@ use crate::context::Context;
 use crate::errno::{EAGAIN, EBUSY, EIO, ETIMEDOUT, Res, fail};
 use crate::metrics::count;
 use crate::mutex::lock;
+use crate::outgoing_copy::{OutgoingCopy, PACKET};
 use crate::store::{MAX_PACKED, Replica};
 use boomfs_wire::{
     BlockId, BlockToken, FromDataNode, Generation, MAX_READ, MAX_STORED, NewBlock, NodeAddr,
-    NodeId, PacketRange, ToDataNode,
+    NodeId, ToDataNode,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent pipelines and batches.
@@ -24,9 +24,6 @@ const PARALLEL: usize = 4;
 const MAX_WAITING: usize = 8192;
 /// A third of the time after which the NameNode gives a copy up.
 const REPORT_NS: u64 = 10_000_000_000;
-const OPEN: Duration = Duration::from_secs(5);
-const PACKET: Duration = Duration::from_secs(10);
-const CLOSE: Duration = Duration::from_secs(35);
 
 /// The contents of [`boomfs_wire::Order::Copy`].
 pub(crate) struct Job {
@@ -214,7 +211,7 @@ impl Copier {
         let body = Body::from(Bytes::from(body));
         let refused: BTreeSet<BlockId> =
             match context.ask_peer(&target, &message, &body, PACKET).await {
-                Ok(FromDataNode::Stored { failed }) => {
+                Ok((FromDataNode::Stored { failed }, _)) => {
                     self.note_progress();
                     failed.iter().map(|(block, ..)| *block).collect()
                 }
@@ -235,7 +232,6 @@ impl Copier {
     }
 
     async fn copy(&self, job: &Job) -> Res<()> {
-        let (io, target) = (&self.context.io, &job.target);
         let Job {
             block,
             generation,
@@ -243,19 +239,10 @@ impl Copier {
             ..
         } = *job;
         let (replica, found) = self.source(job)?;
-        let mut downstream = self.context.connect(target, OPEN).await?;
-        let open = ToDataNode::OpenPipeline {
-            cluster: self.context.store.identity().await.cluster,
-            block,
-            generation,
-            existing: None,
-            block_size: replica.layout.block_size,
-            node: target.node,
-            rest: Vec::new(),
-            copy: true,
-            grant: job.grant.clone(),
-        };
-        downstream.ask(io, &open, &Body::empty(), OPEN).await?;
+        let (size, grant) = (replica.layout.block_size, job.grant.clone());
+        let mut copy =
+            OutgoingCopy::open(&self.context, &job.target, (block, generation), size, grant)
+                .await?;
         let mut offset = 0;
         while offset < length {
             let chunks = replica
@@ -268,27 +255,13 @@ impl Copier {
                 ));
             }
             offset = chunks.start + chunks.data.len() as u64;
-            let part = PacketRange {
-                offset: chunks.start,
-                length: chunks.data.len() as u64,
-                checksums: chunks.crcs,
-            };
-            let packet = ToDataNode::Packet {
-                parts: vec![part],
-                sync: false,
-            };
-            self.context.copy_pacer.admit(io, chunks.data.len()).await;
-            let body = Body::from(Bytes::from(chunks.data));
-            written(downstream.ask(io, &packet, &body, PACKET).await?)?;
+            copy.write(chunks.start, chunks.data.into(), chunks.crcs)
+                .await?;
             self.note_progress();
         }
         // Disconnecting without ClosePipeline makes the target discard the copy.
         check_unchanged(&replica, found)?;
-        written(
-            downstream
-                .ask(io, &ToDataNode::ClosePipeline, &Body::empty(), CLOSE)
-                .await?,
-        )
+        copy.close().await
     }
 }
 
@@ -299,16 +272,4 @@ fn check_unchanged(replica: &Replica, generation: Generation) -> Res<()> {
     let block = replica.block;
     let why = format!("block {block}: a write pipeline was opened during replication");
     Err(fail(EBUSY, why))
-}
-
-fn written(answer: FromDataNode) -> Res<()> {
-    match answer {
-        FromDataNode::Written { failed } => {
-            failed.into_iter().next().map_or(Ok(()), |(_, f)| Err(f))
-        }
-        _ => Err(fail(
-            EIO,
-            "the target DataNode sent an unexpected reply to a write",
-        )),
-    }
 }

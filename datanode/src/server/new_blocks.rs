@@ -211,6 +211,7 @@ async fn forward_to(
     match context
         .ask_peer(next, &message, &request.body, left)
         .await?
+        .0
     {
         FromDataNode::Stored { failed } => Ok(failed),
         other => Err(unexpected(next, &other)),

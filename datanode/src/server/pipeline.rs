@@ -1,7 +1,7 @@
 //! Write pipelines. Each packet is written locally and forwarded downstream concurrently.
 
-use super::intake;
 use super::upstream::{Replies, Requests};
+use super::{coded, intake};
 use crate::body::Body;
 use crate::context::Context;
 use crate::downstream::Downstream;
@@ -365,6 +365,20 @@ impl Pipeline {
         else {
             return Err(fail(EINVAL, "expected a Copy request"));
         };
+        let deadline = within(PACKET, Duration::from_secs(2), self.behind);
+        if let Some(stripe) = coded::stripe_of(&self.context, from, generation).await? {
+            // A coded block never changes, so all members can read it at once.
+            let message = ToDataNode::Copy {
+                from,
+                generation,
+                offset,
+                length,
+                checksums: Vec::new(),
+                grant,
+            };
+            let here = detached(coded::copy(stripe, self.writer.clone(), offset, length));
+            return Ok(self.both(here, &message, deadline).await);
+        }
         let original = self.context.store.get(from)?;
         let read = detached(async move { original.part(generation, offset, length).await });
         let late = |e| {
@@ -373,7 +387,6 @@ impl Pipeline {
                 format!("block {from}: cannot read the source of a copy: {e}"),
             )
         };
-        let deadline = within(PACKET, Duration::from_secs(2), self.behind);
         let read = self.context.io.timeout(deadline, read).await;
         let (data, crcs) = read.map_err(late)??;
         if !checksums.is_empty() && checksums != crcs {
@@ -720,6 +733,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Recovered { .. } => "Recovered",
         FromDataNode::Progress => "Progress",
         FromDataNode::Probed => "Probed",
+        FromDataNode::Coded { .. } => "Coded",
     };
     fail(
         EIO,

@@ -66,7 +66,7 @@ pub(crate) async fn load(io: &Io, names: &Paths) -> Result<Option<Identity>, Err
     if !io.exists(&path).await {
         let items = io.read_dir(names.root()).await;
         let items = items.map_err(Error::io("cannot list the data directory", names.root()))?;
-        let ours = ["lock", "lost+found", "identity.tmp", CERTIFICATE];
+        let ours = ["lock", "lost+found", "identity.tmp", "class", CERTIFICATE];
         // Allow a partially written certificate too.
         let is_ours = |name: &str| ours.contains(&name) || name.ends_with(".pem.tmp");
         return match items.into_iter().find(|i| !is_ours(&i.name)) {

@@ -10,6 +10,7 @@
 mod change;
 mod overlay;
 mod packed;
+mod part;
 mod read;
 mod reinstate;
 mod sync;
@@ -168,6 +169,9 @@ impl Replica {
         new: bool,
     ) -> Option<Replica> {
         let token = shared.token();
+        if found.generation == boomfs_wire::PART_GENERATION {
+            shared.has_parts.store(true, Ordering::Relaxed);
+        }
         if found.bad {
             lock(&shared.rechecks).entry(found.block).or_default();
         }

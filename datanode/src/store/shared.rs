@@ -34,6 +34,8 @@ pub(crate) struct Shared {
     pub(super) bases: Mutex<Bases>,
     /// The directory's format has segments.
     pub packs: AtomicBool,
+    /// A replica has been a part of a stripe.
+    pub has_parts: AtomicBool,
     /// The number of packed replicas that are also in the store's index.
     pub loaded_packed: AtomicU64,
     /// The number of cached file handles.
@@ -74,6 +76,7 @@ impl Shared {
             segments,
             bases: Mutex::default(),
             packs: AtomicBool::new(false),
+            has_parts: AtomicBool::new(false),
             loaded_packed: AtomicU64::new(0),
             handles: AtomicU64::new(0),
             pending: AtomicU64::new(0),

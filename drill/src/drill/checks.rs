@@ -1,11 +1,14 @@
 //! Collects the clients' histories after a drill, and checks them.
 
+use crate::digests::{self, Comparison};
 use crate::history::Operation;
 use crate::linearizability::{Verdict, check};
 use crate::model::{Answer, Directory, Op};
 use crate::report::Loss;
+use crate::target::Target;
 use crate::workload::{InDirectory, Shared, list_all};
 use anyhow::{Context, Result};
+use boomfs_io::Io;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -38,6 +41,24 @@ pub(super) async fn gather(
         directories.entry(name).or_default().append(&mut more);
     }
     Ok((directories, losses))
+}
+
+/// Compares the replicated state within each partition of the drill's own cluster. A difference is added to `losses`.
+pub(super) async fn compare_digests(
+    io: &Io,
+    target: &Target,
+    losses: &mut Vec<Loss>,
+) -> Vec<Comparison> {
+    let mut compared = Vec::new();
+    if let Target::Own(cluster) = target {
+        for (partition, addrs) in (0..).zip([cluster.addrs(), cluster.partition_addrs()]) {
+            match digests::compare(io, partition, &addrs).await {
+                Ok(comparison) => compared.extend(comparison),
+                Err(why) => losses.push(Loss::of_error("replicated state", &why)),
+            }
+        }
+    }
+    compared
 }
 
 /// The operations on one directory.

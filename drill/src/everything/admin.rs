@@ -4,7 +4,7 @@ use super::run::{ADMIN, QUOTA_DIR, Run, TOP_DIRS, at, partition_of};
 use super::testbed::{BLOCK_SIZE, Task};
 use super::{audit, snapshots};
 use anyhow::{Context, Result, anyhow};
-use boomfs_client::{Error, Ino, NodeId, Op, errno};
+use boomfs_client::{ErasureCode, Error, Ino, NodeId, Op, errno};
 
 /// The operations in one call of [`work`].
 const STEPS: usize = 4;
@@ -21,6 +21,7 @@ const OPERATIONS: &[(&str, usize, Operation)] = &[
     ("setrep", 4, |run| {
         Box::pin(set_replication(run, 1 + run.below(3) as u32))
     }),
+    ("setec", 6, |run| Box::pin(set_erasure_code(run))),
     ("policy", 2, |run| Box::pin(change_policy(run))),
     ("quota", 1, |run| Box::pin(change_quota(run))),
     ("drain", 2, |run| Box::pin(drain(run))),
@@ -83,6 +84,28 @@ pub async fn set_replication(run: &Run<'_>, factor: u32) -> Result<bool> {
         }
     }
     Ok(!files.is_empty())
+}
+
+/// Sets the code of a top directory. Repeating a code makes the files that were written since due for conversion.
+async fn set_erasure_code(run: &Run<'_>) -> Result<bool> {
+    let (data, parity) = run
+        .pick(&[(2, 1), (2, 1), (2, 1), (2, 2), (0, 0)])
+        .unwrap_or_default();
+    let (top, code) = (
+        run.pick(&TOP_DIRS).unwrap_or_default(),
+        ErasureCode { data, parity },
+    );
+    let ino = run.admin().lookup(&ADMIN, &at(top), false).await?.ino;
+    run.testbed.log(&format!("{top}: setec {code}"));
+    let op = Op::SetErasureCode {
+        ino,
+        code: Some(code),
+    };
+    match run.admin().command(&ADMIN, op).await {
+        // Too few DataNodes are in service.
+        Err(why) if why.errno() == errno::EINVAL => Ok(false),
+        set => Ok(set.map(|_| true)?),
+    }
 }
 
 /// Sends a command that applies to one partition.

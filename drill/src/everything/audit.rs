@@ -70,9 +70,10 @@ pub async fn read(run: &Run<'_>, reader: Reader<'_>, file: &File) -> Result<io::
 /// Adds the file's history and replicas to an error.
 pub async fn violation(run: &Run<'_>, file: &File, why: anyhow::Error) -> anyhow::Error {
     let query = format!(
-        "? r(Offset, Block, Generation, Length, Want, Replicas) :- Ino in {:?}, fileblock(Ino, Offset, Block),
+        "? r(Offset, Block, Generation, Length, Want, Replicas, Parts) :- Ino in {:?}, fileblock(Ino, Offset, Block),
             block(Block, _, Generation, _, Length, Want),
-            Replicas := list<[Addr, Has, Bytes]> {{ replica(Block, Node, Has, Bytes), datanode_at(Node, Addr) }};",
+            Replicas := list<[Addr, Has, Bytes]> {{ replica(Block, Node, Has, Bytes), datanode_at(Node, Addr) }},
+            Parts := list<[Part, Holders]> {{ stripe_part(Part, Block), Holders := list<Holder> {{ valid(Part, Holder) }} }};",
         file.inodes
     );
     let ask = async {
@@ -87,7 +88,7 @@ pub async fn violation(run: &Run<'_>, file: &File, why: anyhow::Error) -> anyhow
         .iter()
         .skip(file.history.len().saturating_sub(HISTORY));
     anyhow!(
-        "{}: {why:#}\nlast operations:\n  {}\nblocks (offset, ID, generation, length, factor, replicas):\n  {blocks}",
+        "{}: {why:#}\nlast operations:\n  {}\nblocks (offset, ID, generation, length, factor, replicas, parts):\n  {blocks}",
         file.path(),
         recent.cloned().collect::<Vec<_>>().join("\n  ")
     )

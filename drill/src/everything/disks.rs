@@ -1,8 +1,8 @@
 //! Faults that destroy or roll back the disk of a DataNode.
 //!
 //! These are the only faults that may cost synced data. All files are verified first. Once the DataNode is down, a file
-//! is *exposed* if one of its blocks has no valid replica on another DataNode or on the disk that comes next. From then
-//! on, the cluster must keep every other file readable, whatever the administrator does.
+//! is *exposed* if one of its blocks has neither a valid replica nor enough parts on other DataNodes, and no replica on
+//! the disk that comes next. From then on, the cluster must keep every other file readable, whatever the administrator does.
 
 use super::model::File;
 use super::run::{ADMIN, PARTITIONS, Run};
@@ -85,7 +85,9 @@ async fn take_down(run: &Run<'_>, node: Node, next: &Inventory) -> Result<BTreeS
     let query = format!(
         "used(Block, Ino, true) :- block_file(Block, Ino); used(Block, Ino, false) :- past_block(Ino, Block: Block);
         ? r(Ino, Block, Generation, Live) :- block(Block, _, Generation, _, Length), Length > 0,
-            Others := count<Node> {{ valid(Block, Node), Node != {} }}, Others == 0, used(Block, Ino, Live);",
+            Others := count<Node> {{ valid(Block, Node), Node != {0} }}, Others == 0, used(Block, Ino, Live),
+            Parts := count<Part> {{ stripe_part(Part, Block), valid(Part, Holder), Holder != {0} }},
+            Enough := count<*> {{ stripe(Block, Data: Data), Data <= Parts }}, Enough == 0;",
         id.0
     );
     let mut exposed = BTreeSet::new();

@@ -76,7 +76,9 @@ impl State {
         by_handle: bool,
     ) -> Result<Attr, Error> {
         if let Some(size) = change.size.take_if(|_| by_handle) {
-            let attr = self.set_size(&Caller::CHECKED, ino, size).await?;
+            let attr = self
+                .set_size(&self.checked_as(caller.uid), ino, size)
+                .await?;
             if change == SetAttr::default() {
                 return Ok(attr);
             }

@@ -52,7 +52,9 @@ impl State {
         if opened.write && ino.is_in_snapshot() && !self.client.is_restricted() {
             return Err(Errno::EROFS);
         }
-        let file = self.begin_open(ino, opened, requester.thread).await?;
+        let file = self
+            .begin_open(ino, opened, requester.uid, requester.thread)
+            .await?;
         match self
             .finish_open(ticket, requester, &file, kill_set_id)
             .await
@@ -66,7 +68,13 @@ impl State {
     }
 
     /// Registers the open first, so that the inode survives a concurrent unlink.
-    async fn begin_open(&self, ino: Ino, opened: OpenMode, thread: u32) -> Result<OpenFile, Errno> {
+    async fn begin_open(
+        &self,
+        ino: Ino,
+        opened: OpenMode,
+        uid: u32,
+        thread: u32,
+    ) -> Result<OpenFile, Errno> {
         self.client.note_open(ino);
         self.inodes.opening(ino);
         match self.client.open_read(ino).await {
@@ -74,6 +82,9 @@ impl State {
                 ino,
                 opened,
                 opened_at: Instant::now(),
+                writes_as: self.checked_as(uid),
+                has_read: false.into(),
+                may_read_cache: false.into(),
                 is_opener_visible: crate::procfs::is_visible(thread),
                 reader,
                 writer: OnceCell::new(),
@@ -115,6 +126,10 @@ impl State {
             self.publish_growth(file, &attr).await;
         }
         let flags = self.open_flags(file, &attr, truncate, turn).await;
+        // An empty file is read without a request too.
+        let is_cached = attr.size == 0
+            || flags.contains(FopenFlags::FOPEN_KEEP_CACHE) && self.inodes.has_pages(file.ino);
+        (file.may_read_cache).store(file.opened.is_read && is_cached, Ordering::Relaxed);
         if !file.opened.write_only && turn.is_none() {
             self.inodes.will_read(file.ino);
         }
@@ -153,7 +168,7 @@ impl State {
         self.written_by(requester, file.ino, Some(kill_set_id))
             .await?;
         let update = InodeUpdate::begin(&self.inodes, file.ino).await;
-        let attr = self.set_size(&Caller::CHECKED, file.ino, 0).await;
+        let attr = self.set_size(&file.writes_as, file.ino, 0).await;
         self.changed();
         attr.inspect(|_| update.changed(Some(0), ticket.thread))
             .map_err(fail)
@@ -260,7 +275,9 @@ impl State {
         opened: OpenMode,
         thread: u32,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
-        let file = self.begin_open(attr.ino, opened, thread).await?;
+        let file = self
+            .begin_open(attr.ino, opened, caller.uid, thread)
+            .await?;
         match self.finish_create(caller, &file, attr).await {
             Ok((attr, flags)) => {
                 let shown = self.present(attr, true);
@@ -293,7 +310,7 @@ impl State {
     /// Opens the handle's writer on first use. That recalls the lease from other mounts, and many files that are opened
     /// for writing are only read.
     async fn writer<'a>(&self, file: &'a OpenFile) -> Result<&'a FileWriter, Error> {
-        let open = || async { self.client.open_write(&Caller::CHECKED, file.ino).await };
+        let open = || async { self.client.open_write(&file.writes_as, file.ino).await };
         file.writer.get_or_try_init(open).await
     }
 
@@ -475,6 +492,9 @@ impl State {
     /// Makes the writes of all this mount's handles durable on every replica. With `data_only`, the modification time
     /// may be committed later. Also waits for the operations and closes that completed under a delegation.
     pub(crate) async fn fsync(&self, file: &OpenFile, data_only: bool) -> Result<(), Errno> {
+        if !file.opened.write {
+            file.may_read_cache.store(false, Ordering::Relaxed);
+        }
         let result = match file.writer.get() {
             Some(writer) => {
                 let synced = match data_only {
@@ -512,6 +532,7 @@ impl State {
     ) -> Result<u32, Errno> {
         let fail = |error: Error| failed_inode("copy_file_range", &error);
         self.client.check_locks(to.ino).map_err(fail)?;
+        self.note_read(from);
         let size = self.client.getattr(&Caller::CHECKED, from.ino).await;
         let left = size.map_err(fail)?.size.saturating_sub(from_offset);
         if left.min(length) <= MAX_LOCAL_COPY {
@@ -648,6 +669,7 @@ impl State {
 
     /// Closes the writer and unregisters the open.
     pub(crate) async fn end_open(&self, file: &OpenFile) {
+        self.note_cached_reads(file);
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {
             self.releasing.begin(writer);

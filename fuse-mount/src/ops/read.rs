@@ -28,6 +28,7 @@ impl State {
         let fail = |error: Error| failed_inode("read", &error);
         self.client.check_locks(file.ino).map_err(fail)?;
         self.inodes.reading(file.ino, is_cached);
+        self.note_read(file);
         if !file.opened.write {
             let next = self.scans().read(file.ino, offset, u64::from(size));
             for file in next {

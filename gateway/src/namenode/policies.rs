@@ -1,4 +1,4 @@
-//! Storage policies. They are stored and inherited as in HDFS, but do not affect placement: there is one kind of disk.
+//! Storage policies. They are stored and inherited as in HDFS, and `rules/blocks/classes.olg` places blocks by them.
 
 use super::call::Call;
 use crate::exception::{Exception, Result, class};

@@ -31,7 +31,7 @@ pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
     {
         return Err(Exception::new(
             class::UNSUPPORTED,
-            format!("{path}: boomfs has no erasure coding"),
+            format!("{path}: boomfs has no erasure coding on creation; use `boomfs fs setec`"),
         ));
     }
     check_new_name(path)?;

@@ -81,8 +81,8 @@ impl Operations {
     /// Functions exist only inlined into rules, so this compiles one rule that calls each `declare_` function.
     fn load() -> Result<Operations, RulesMismatch> {
         let (mut records, mut functions) = (HashMap::new(), Vec::new());
-        let files = crate::rules::FILES.iter();
-        for item in files.flat_map(|(_, text)| overlog::parser::parse(0, text).items) {
+        let (mut sources, items) = crate::rules::definitions();
+        for item in items {
             match item {
                 Item::Record { name, fields } => drop(records.insert(name.text, fields)),
                 Item::Function(function) => functions.push(function),
@@ -103,7 +103,6 @@ impl Operations {
                  declare_{name}: declared(declare_{name}({used})) :- wire_{name}({all});\n"
             );
         }
-        let mut sources = crate::rules::definitions();
         sources.add("declared.olg", text);
         let (program, _) = compile("declared.olg", &sources, &[], CompileOptions::default())
             .map_err(|errors| RulesMismatch(errors.to_string()))?;

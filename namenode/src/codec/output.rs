@@ -66,6 +66,10 @@ pub enum Sent {
     NotePositions,
     /// Report where blocks belong.
     ReportPositions,
+    /// Work on a stripe.
+    OrderCoding,
+    /// The locations of a stripe.
+    Stripe,
 }
 
 /// The events that are sent to connections.
@@ -106,6 +110,8 @@ impl Outputs {
             ("request_write_back", 2, Sent::WriteBack),
             ("order_note_positions", 2, Sent::NotePositions),
             ("order_report_positions", 1, Sent::ReportPositions),
+            ("order_coding", 4, Sent::OrderCoding),
+            ("stripe_reply", 3, Sent::Stripe),
             ("order_link_check", 2, Sent::MeasureLink),
         ];
         all.into_iter()
@@ -288,6 +294,15 @@ pub(crate) fn message_for(
             positions: decode(positions)?,
         }),
         (Sent::ReportPositions, [_]) => order(Order::ReportPositions),
+        (Sent::OrderCoding, [_, id, task, located]) => order(Order::Code {
+            id: decode(id)?,
+            task: decode(task)?,
+            located: decode(located)?,
+        }),
+        (Sent::Stripe, [_, block, located]) => FromNameNode::Stripe {
+            block: decode(block)?,
+            located: decode(located)?,
+        },
         (Sent::Sync, [_, number]) => FromNameNode::Flush {
             number: decode(number)?,
         },

@@ -82,8 +82,8 @@ fn every_wire_variant_has_a_sample_and_its_own_name() {
     let lists = [&commands, &reads].map(|list| list.split('`').skip(3).step_by(2));
     let mut variants: Vec<_> = lists.into_iter().flatten().collect();
     let names = samples().filter_map(|(json, _)| json.split('"').nth(1));
-    // The server answers Identify without the rules.
-    let mut sampled: Vec<_> = names.chain(["Identify"]).collect();
+    // The server answers these without the rules.
+    let mut sampled: Vec<_> = names.chain(["Identify", "Changes"]).collect();
     variants.sort_unstable();
     sampled.sort_unstable();
     sampled.dedup();

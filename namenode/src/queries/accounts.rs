@@ -1,9 +1,12 @@
 //! User and group names for queries.
 
-use overlog::Value;
+use super::library;
 use overlog::functions::{EvalError, Function};
 use overlog::ir::Type::{Int, Str};
+use overlog::ir::{Expr, HeadArg, Program, Rule, Term};
 use overlog::node::Node;
+use overlog::plan::graph::reads_through;
+use overlog::{Prepared, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -24,6 +27,23 @@ impl Accounts {
 
     /// Whether a query may need them.
     pub fn are_used_by(text: &str) -> bool {
+        Self::are_named_in(text) || library::is_used_by(text)
+    }
+
+    /// Whether the result of a checked query may depend on them.
+    pub fn are_read_by(query: &Prepared) -> bool {
+        let program = &*query.program;
+        let own = program.sources.get(query.rule.span.source as usize);
+        let read = reads_through(program, &query.rule.body);
+        let views = (program.rules.iter()).filter(|rule| read.contains(&rule.head.rel));
+        // A call with constant arguments shows only in the text.
+        own.is_some_and(|source| Self::are_named_in(&source.text))
+            || views
+                .chain([&query.rule])
+                .any(|rule| calls_lookup(program, rule))
+    }
+
+    fn are_named_in(text: &str) -> bool {
         let mut names = Self::FUNCTIONS.iter().chain(&["sys_user", "sys_group"]);
         names.any(|name| text.contains(name))
     }
@@ -62,6 +82,24 @@ impl Accounts {
     pub(super) fn functions(&self) -> Vec<Function> {
         [lookups("user", &self.users), lookups("group", &self.groups)].concat()
     }
+}
+
+/// The library calls these functions only as the whole value of an assignment or a column.
+fn calls_lookup(program: &Program, rule: &Rule) -> bool {
+    fn is_lookup(program: &Program, e: &Expr) -> bool {
+        let function = |at: u32| program.functions.get(at as usize);
+        matches!(e, Expr::Call(id, _) if function(id.0).is_some_and(|f| Accounts::FUNCTIONS.contains(&f.name.as_str())))
+    }
+    fn in_body(program: &Program, body: &[Term]) -> bool {
+        body.iter().any(|term| match term {
+            Term::Assign(_, e) => is_lookup(program, e),
+            Term::Agg { body, .. } => in_body(program, body),
+            _ => false,
+        })
+    }
+    let mut head = rule.head.args.iter();
+    in_body(program, &rule.body)
+        || head.any(|arg| matches!(arg, HeadArg::Expr(e) if is_lookup(program, e)))
 }
 
 fn lookups(kind: &'static str, rows: &Rows) -> [Function; 2] {

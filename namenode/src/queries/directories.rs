@@ -1,4 +1,4 @@
-//! Makes `inode` show a directory's Nlink, Mtime and Ctime as stat(2) does.
+//! Makes `inode` show a directory's Nlink, Mtime and Ctime as stat(2) does, and its Size as 0.
 //!
 //! The table does not maintain these for directories, because creates in one directory would conflict. A query's atom that
 //! uses them reads a view instead, which takes them from `dirstat`.
@@ -12,8 +12,13 @@ use overlog::{Prepared, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Columns of `inode`, each with the column of `dirstat` that it depends on.
-const DERIVED: [(&str, &str); 3] = [("Nlink", "Subdirs"), ("Mtime", "Mtime"), ("Ctime", "Ctime")];
+/// Columns of `inode`, each with the column of `dirstat` that it depends on, if any.
+const DERIVED: [(&str, &str); 4] = [
+    ("Size", ""),
+    ("Nlink", "Subdirs"),
+    ("Mtime", "Mtime"),
+    ("Ctime", "Ctime"),
+];
 
 /// Relations whose column Ino is never a directory.
 const OF_FILES: [&str; 5] = ["file", "block", "fileblock", "missing", "lease"];
@@ -34,12 +39,27 @@ pub fn read_current_attributes(query: &mut Prepared) {
         added: BTreeMap::new(),
     };
     let helpers = rules.iter_mut().filter(|rule| rule.span.source == own);
-    for Rule { body, .. } in helpers.chain([&mut query.rule]) {
+    for Rule { body, vars, .. } in helpers.chain([&mut query.rule]) {
+        views.exclude_directories_by_size(body, vars);
         let files = views.files(body, own);
         visit_atoms(body, &mut |atom| views.redirect(atom, &files));
     }
     rules.extend(views.added.into_values());
     program.rules = rules;
+}
+
+/// The variable that a condition requires to be above 0.
+fn positive_var(term: &Term) -> Option<VarId> {
+    use BinaryOp::{Eq, Ge, Gt, Le, Lt};
+    let Term::Test(Expr::Binary(op, a, b)) = term else {
+        return None;
+    };
+    let (var, bound, is_strict) = match (&**a, op, &**b) {
+        (Expr::Var(var), Gt | Ge | Eq, Expr::Const(bound)) => (var, bound, *op == Gt),
+        (Expr::Const(bound), Lt | Le | Eq, Expr::Var(var)) => (var, bound, *op == Lt),
+        _ => return None,
+    };
+    (bound.value().as_int()? >= i64::from(!is_strict)).then_some(*var)
 }
 
 struct Views<'p> {
@@ -51,6 +71,33 @@ struct Views<'p> {
 }
 
 impl Views<'_> {
+    /// Adds `Kind != dir` where a size must be positive. The atom then reads the table instead of a view.
+    fn exclude_directories_by_size(&self, body: &mut Vec<Term>, vars: &mut Vec<Var>) {
+        let positive = Vars::from_iter(body.iter().filter_map(positive_var));
+        let size = self.program.find_column(self.inode, "Size");
+        let mut tests = Vec::new();
+        for term in body.iter_mut() {
+            if let Term::Atom(Atom { rel, args, .. }) = term
+                && *rel == self.inode
+                && matches!(size.and_then(|at| args.get(at)), Some(Arg::Var(var)) if positive.contains(var))
+                && let Some(kind) = args.get_mut(1)
+            {
+                if matches!(kind, Arg::Any) {
+                    *kind = Arg::Var(new_var(vars, Type::Str));
+                }
+                if let Arg::Var(kind) = kind {
+                    let (kind, dir) = (Expr::Var(*kind), Expr::Const(Value::str("dir").into()));
+                    tests.push(Term::Test(Expr::Binary(
+                        BinaryOp::Ne,
+                        kind.into(),
+                        dir.into(),
+                    )));
+                }
+            }
+        }
+        body.extend(tests);
+    }
+
     /// The variables of inodes and kinds that cannot be those of a directory.
     fn files(&self, body: &[Term], own: u32) -> Vars {
         let file = |atom: &Atom| {
@@ -112,7 +159,7 @@ impl Views<'_> {
     }
 
     fn view(&mut self, derived: &[(&str, &str)], span: &Span) -> Rule {
-        let table = self.program.relation(self.inode).clone();
+        let mut table = self.program.relation(self.inode).clone();
         let column = |column: &overlog::ir::Column| Var {
             name: column.name.clone(),
             ty: column.ty,
@@ -139,6 +186,19 @@ impl Views<'_> {
             else {
                 continue;
             };
+            let is_directory = binary(
+                BinaryOp::Eq,
+                kind.clone(),
+                Expr::Const(Value::str("dir").into()),
+            );
+            if from.is_empty() {
+                *stored = cond(
+                    is_directory,
+                    Expr::Const(Value::Int(0).into()),
+                    stored.clone(),
+                );
+                continue;
+            }
             let (value, found) = (new_var(&mut vars, Type::Int), new_var(&mut vars, Type::Int));
             let columns = self.program.relation(self.dirstat).columns.iter();
             let args = columns.map(|column| match column.name.as_str() {
@@ -166,12 +226,16 @@ impl Views<'_> {
                 ),
                 _ => found,
             };
-            let is_directory = binary(
-                BinaryOp::Eq,
-                kind.clone(),
-                Expr::Const(Value::str("dir").into()),
-            );
             *stored = cond(is_directory, current, stored.clone());
+        }
+        // This spares each row a check of the type.
+        let is_derived = |name: &str| derived.iter().any(|(own, _)| *own == name);
+        for column in table
+            .columns
+            .iter_mut()
+            .filter(|column| is_derived(&column.name))
+        {
+            column.ty = Type::Any;
         }
         let kind = RelKind::View {
             kept: false,

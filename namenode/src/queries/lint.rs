@@ -8,7 +8,7 @@ use overlog::ast::{
     AggOp, ArgValue, Atom, BinaryOp, Expr, ExprKind, FunctionBody, Item, Rule, Term,
 };
 use overlog::diag::code;
-use overlog::ir::Program;
+use overlog::ir::{Column, Program, Type};
 use overlog::parser::{Query, parse_script};
 use overlog::{Diagnostic, Prepared, Value, lexer};
 use std::collections::BTreeMap;
@@ -19,6 +19,9 @@ const EARLIEST_TIME: i64 = 10_000_000_000_000_000;
 /// Nor is one below this meant as a duration in nanoseconds.
 const SHORTEST_DURATION: i64 = 1_000_000_000;
 
+/// Functions of a text and a pattern.
+const MATCHERS: [&str; 2] = ["starts_with", "glob"];
+
 const DURATIONS: &str = "durations are written as 90s, 30m, 12h, 180d, 26w or 1y";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,10 +31,12 @@ enum Unit {
     Duration,
     Mode,
     Path,
+    /// The text of a symbolic link, or a string that contains it.
+    LinkTarget,
 }
 
-/// The rendered warnings about a query's text.
-pub fn warnings(query: &Prepared) -> Vec<String> {
+/// The rendered warnings about a query's text. `has_fixed_time`: it is a subscription in which `now()` does not advance.
+pub fn warnings(query: &Prepared, has_fixed_time: bool) -> Vec<String> {
     let (program, source) = (&*query.program, query.rule.span.source);
     let text = program
         .sources
@@ -43,6 +48,7 @@ pub fn warnings(query: &Prepared) -> Vec<String> {
     let mut linter = Linter {
         program,
         text,
+        has_fixed_time,
         units: BTreeMap::new(),
         shared: BTreeMap::new(),
         helpers: BTreeMap::new(),
@@ -68,6 +74,7 @@ pub fn warnings(query: &Prepared) -> Vec<String> {
 struct Linter<'a> {
     program: &'a Program,
     text: &'a str,
+    has_fixed_time: bool,
     /// The variables of the current rule, and `shared`.
     units: BTreeMap<&'a str, Unit>,
     /// Constants and functions.
@@ -77,14 +84,16 @@ struct Linter<'a> {
     found: Vec<Diagnostic>,
 }
 
-fn unit_of_column(name: &str) -> Option<Unit> {
-    Some(match name {
+fn unit_of_column(column: &Column) -> Option<Unit> {
+    Some(match column.name.as_str() {
         "Size" | "Allocated" | "Bytes" | "HasBytes" | "Length" | "Offset" | "BlockSize"
         | "Capacity" | "Used" | "Free" => Unit::Size,
         "Atime" | "Mtime" | "Ctime" | "Crtime" | "Contents" | "Deleted" | "Since" | "At"
         | "Time" | "Renewed" => Unit::Time,
         "Mode" => Unit::Mode,
         "Path" => Unit::Path,
+        "Parent" | "Resolved" if column.ty == Type::Str => Unit::Path,
+        "Target" if column.ty == Type::Str => Unit::LinkTarget,
         _ => return None,
     })
 }
@@ -153,6 +162,14 @@ impl<'a> Linter<'a> {
 
     fn atom(&mut self, atom: &'a Atom) {
         let name = atom.rel.text.as_str();
+        // A call that is a whole condition parses as an atom.
+        if let [text, pattern] = atom.args.as_slice()
+            && let (ArgValue::Expr(text), ArgValue::Expr(pattern)) = (&text.value, &pattern.value)
+            && MATCHERS.contains(&name)
+            && self.expr(text) == Some(Unit::Path)
+        {
+            self.check_snapshot_path(pattern);
+        }
         let columns = self.helpers.get(name).cloned().unwrap_or_else(|| {
             let is_documented = descriptions::all().get(name).is_some_and(|d| d.stable)
                 || name.starts_with("trace_");
@@ -161,7 +178,7 @@ impl<'a> Linter<'a> {
                 .into_iter()
                 .flat_map(|rel| &self.program.relation(rel).columns);
             columns
-                .map(|column| (column.name.as_str(), unit_of_column(&column.name)))
+                .map(|column| (column.name.as_str(), unit_of_column(column)))
                 .collect()
         });
         for (at, arg) in atom.args.iter().enumerate() {
@@ -219,7 +236,23 @@ impl<'a> Linter<'a> {
             ExprKind::Call(function, args) => {
                 let units = Vec::from_iter(args.iter().map(|(_, e)| self.expr(e)));
                 match (function.text.as_str(), args.as_slice(), units.as_slice()) {
+                    ("now", ..) if self.has_fixed_time => {
+                        let hint = "add --observer, so that rows come and go as time passes";
+                        self.warn(e, "keeps the time at which this subscription started", hint);
+                        Some(Unit::Time)
+                    }
                     ("now" | "date", ..) => Some(Unit::Time),
+                    ("normalize_path", _, [Some(Unit::LinkTarget)]) => {
+                        let hint = "link_target(Path, Target, State, Resolved) tells where each link leads";
+                        self.warn(e, "resolves neither .. nor further symbolic links", hint);
+                        None
+                    }
+                    (name, [_, (_, pattern)], [Some(Unit::Path), _])
+                        if MATCHERS.contains(&name) =>
+                    {
+                        self.check_snapshot_path(pattern);
+                        None
+                    }
                     ("band" | "bor" | "bxor" | "min" | "max", [(_, a), (_, b)], [left, right]) => {
                         self.check(*left, b, *right);
                         self.check(*right, a, *left);
@@ -258,7 +291,7 @@ impl<'a> Linter<'a> {
         }
         match (op, left, right) {
             (BinaryOp::Sub, Some(Time), Some(Time)) => Some(Duration),
-            (BinaryOp::Add, _, Some(Time)) => right,
+            (BinaryOp::Add, _, Some(Time | Unit::LinkTarget)) => right,
             (BinaryOp::Add | BinaryOp::Sub, ..) => left.or(right).filter(|unit| *unit != Path),
             // A plain divisor usually converts to another unit.
             (BinaryOp::Mul, None, unit) | (BinaryOp::Mul, unit, None) => unit,
@@ -275,6 +308,9 @@ impl<'a> Linter<'a> {
     fn check(&mut self, expected: Option<Unit>, e: &Expr, unit: Option<Unit>) -> bool {
         use Unit::{Duration, Mode, Path, Size, Time};
         let text = self.written(e);
+        if expected == Some(Path) && self.check_snapshot_path(e) {
+            return true;
+        }
         let (problem, hint) = match (expected, unit, self.plain(e), &e.kind) {
             (Some(Time | Duration), Some(Size), ..) => (
                 "is a size, but is used with a time".to_owned(),
@@ -314,9 +350,31 @@ impl<'a> Linter<'a> {
             }
             _ => return false,
         };
-        let warning =
-            Diagnostic::warning(code::DOUBTFUL_VALUE, &e.span, format!("`{text}` {problem}"));
-        self.found.push(warning.hint(hint));
+        self.warn(e, &problem, &hint);
         true
+    }
+
+    fn check_snapshot_path(&mut self, e: &Expr) -> bool {
+        let ExprKind::Const(Value::Str(path)) = &e.kind else {
+            return false;
+        };
+        let is_in_snapshot = path
+            .split(|byte| *byte == b'/')
+            .any(|name| name == b".snapshot");
+        if is_in_snapshot {
+            let hint = "use --at DIR/.snapshot/NAME, and write paths without .snapshot/NAME";
+            self.warn(
+                e,
+                "leads into a snapshot, but queries see only one tree",
+                hint,
+            );
+        }
+        is_in_snapshot
+    }
+
+    fn warn(&mut self, e: &Expr, problem: &str, hint: &str) {
+        let message = format!("`{}` {problem}", self.written(e));
+        let warning = Diagnostic::warning(code::DOUBTFUL_VALUE, &e.span, message);
+        self.found.push(warning.hint(hint.to_owned()));
     }
 }

@@ -1,9 +1,10 @@
 //! Queries about snapshots. A query selects them with the facts `at_snapshot(Id)` and `compare_snapshots(From, To)`.
 
+use super::past_shortcuts::Shortcuts;
 use overlog::ir::{Action, Fact, Program, RelId, RelKind, Relation, Rule};
 use overlog::plan::graph::{reads_through, through};
 use overlog::visit::visit_atoms;
-use overlog::{Node, Prepared, Value};
+use overlog::{Node, Prepared, Value, ViewHint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub const SOURCES: [(&str, &str); 4] = [
 ];
 
 /// The relations that have a counterpart `past_view_..`.
-const NAMESPACE: [&str; 11] = [
+const NAMESPACE: [&str; 10] = [
     "inode",
     "dentry",
     "dirstat",
@@ -28,8 +29,32 @@ const NAMESPACE: [&str; 11] = [
     "block",
     "block_file",
     "fqpath",
-    "file",
     "tree_totals",
+];
+
+/// The views with keys.
+const BY_CASES: [&str; 6] = [
+    "past_view_inode",
+    "past_view_dentry",
+    "past_view_fqpath",
+    "viewed_dir_path",
+    "viewed_inode",
+    "scanned_inode",
+];
+
+/// The views on whose sizes a good join order depends.
+const EVALUATED_FIRST: [&str; 11] = [
+    "requested_snapshot",
+    "unmoved_dir",
+    "former_path",
+    "moved_dir",
+    "viewed_dir",
+    "modified_dir",
+    "large_snapshot",
+    "small_snapshot",
+    "outside_dir",
+    "skipped_inode",
+    "changed_tree",
 ];
 
 /// Whether a query may need the views of [`SOURCES`]. Other queries do not compile them.
@@ -114,6 +139,15 @@ pub fn select_snapshots(node: &mut Node, query: &mut Prepared) -> Result<(), Str
     }
     if pass_facts(node, program, "at_snapshot", "requested_snapshot")? {
         read_past(program, &mut query.rule);
+        let hints = [
+            (ViewHint::Cases, &BY_CASES[..]),
+            (ViewHint::EvaluatedFirst, &EVALUATED_FIRST),
+        ];
+        for (hint, names) in hints {
+            for view in Vec::from_iter(names.iter().filter_map(|name| program.find(name))) {
+                hint.apply(program, view);
+            }
+        }
     }
     Ok(())
 }
@@ -149,8 +183,11 @@ fn read_past(program: &mut Program, query: &mut Rule) {
         replaced.insert(*view, program.add_relation(Relation { kind, ..copy }));
     }
     let past = |rel: RelId| replaced.get(&rel).copied().unwrap_or(rel);
-    let redirect =
-        |rule: &mut Rule| visit_atoms(&mut rule.body, &mut |atom| atom.rel = past(atom.rel));
+    let shortcuts = Shortcuts::find(program, program.find("file").map(past));
+    let redirect = |rule: &mut Rule| {
+        visit_atoms(&mut rule.body, &mut |atom| atom.rel = past(atom.rel));
+        shortcuts.iter().for_each(|shortcuts| shortcuts.apply(rule));
+    };
     let mut rules = program.rules.clone();
     rules.retain(|rule| rule.head.action == Action::Derive && views.contains(&rule.head.rel));
     for rule in &mut rules {

@@ -1,7 +1,8 @@
 //! Lets a query spell a path as a shell does: with a trailing slash, repeated slashes or `.` components.
 
+use super::library;
 use overlog::functions::Function;
-use overlog::ir::{Arg, BinaryOp, Expr, FnId, Program, RelId, Rule, Term, Type, Var};
+use overlog::ir::{Arg, BinaryOp, Column, Expr, FnId, Program, RelId, Rule, Term, Type, Var};
 use overlog::visit::{Vars, atoms, new_var, operands, visit_atoms};
 use overlog::{Prepared, Value};
 use std::sync::Arc;
@@ -52,9 +53,17 @@ struct Rewriter<'p> {
 }
 
 impl Rewriter<'_> {
-    fn path_column(&self, rel: RelId) -> Option<usize> {
-        let is_host = self.program.relation(rel).span.source != self.own;
-        self.program.find_column(rel, "Path").filter(|_| is_host)
+    fn path_columns(&self, rel: RelId) -> Vec<usize> {
+        let relation = self.program.relation(rel);
+        let is_path = |column: &Column| {
+            let is_in_library = library::contains(self.program, &relation.span);
+            column.name == "Path"
+                || is_in_library && ["Parent", "Resolved"].contains(&&*column.name)
+        };
+        let columns = relation.columns.iter().enumerate();
+        let paths =
+            columns.filter(|(_, column)| relation.span.source != self.own && is_path(column));
+        paths.map(|(at, _)| at).collect()
     }
 
     /// The variables whose values are constants with an unusual spelling.
@@ -99,20 +108,19 @@ impl Rewriter<'_> {
                 continue;
             }
             visit_atoms(std::slice::from_mut(term), &mut |atom| {
-                match self
-                    .path_column(atom.rel)
-                    .and_then(|at| atom.args.get_mut(at))
-                {
-                    Some(Arg::Const(path)) => {
-                        *path = normalized(path).unwrap_or_else(|| path.clone())
+                for at in self.path_columns(atom.rel) {
+                    match atom.args.get_mut(at) {
+                        Some(Arg::Const(path)) => {
+                            *path = normalized(path).unwrap_or_else(|| path.clone())
+                        }
+                        // The variable keeps its value, which the query may return.
+                        Some(Arg::Var(var)) if unusual.contains(var) => {
+                            let usual = new_var(vars, Type::Str);
+                            renamed.push((usual, std::mem::replace(var, usual)));
+                        }
+                        Some(Arg::Var(var)) => _ = paths.insert(*var),
+                        _ => {}
                     }
-                    // The variable keeps its value, which the query may return.
-                    Some(Arg::Var(var)) if unusual.contains(var) => {
-                        let usual = new_var(vars, Type::Str);
-                        renamed.push((usual, std::mem::replace(var, usual)));
-                    }
-                    Some(Arg::Var(var)) => _ = paths.insert(*var),
-                    _ => {}
                 }
             });
         }

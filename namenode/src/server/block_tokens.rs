@@ -7,8 +7,8 @@
 use boomfs_io::mac::MacKey;
 use boomfs_io::trust::Authority;
 use boomfs_wire::{
-    Answer, BlockId, BlockToken, BlockTokenKeys, CredentialSecrets, FromNameNode, Generation,
-    LocatedBlock, NodeAddr, NodeId, Order,
+    Answer, BlockId, BlockToken, BlockTokenKeys, CodingTask, CredentialSecrets, FromNameNode,
+    Generation, LocatedBlock, NodeAddr, NodeId, Order,
 };
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -137,6 +137,25 @@ impl BlockTokens {
             } => {
                 let target = std::slice::from_ref(target);
                 *grant = Some(self.grant(holder, *block, *generation, true, target));
+            }
+            FromNameNode::Order {
+                order: Order::Code { task, located, .. },
+                ..
+            } => {
+                let writes = *task == CodingTask::Encode;
+                located
+                    .parts
+                    .iter_mut()
+                    .for_each(|at| self.add(holder, at, writes));
+            }
+            FromNameNode::Stripe {
+                located: Some(located),
+                ..
+            } => {
+                located
+                    .parts
+                    .iter_mut()
+                    .for_each(|at| self.add(holder, at, false));
             }
             _ => {}
         }

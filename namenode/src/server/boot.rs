@@ -19,6 +19,7 @@ use super::replay::{LoggedDigests, replay};
 use super::restore::{local_rows, restore, restore_rows};
 use super::rule_set::RuleSet;
 use super::uplink::Uplink;
+use crate::changes::{ChangeStore, Recorder};
 use crate::codec::output::{Cluster, Outputs};
 use crate::codec::{Inputs, Observed, PeerEvents, input, timers};
 use crate::metrics::Metrics;
@@ -80,6 +81,7 @@ pub async fn boot(
         mut rules,
         started,
         replayed_bytes,
+        changes,
     } = load(io, config, rule_set, &options, metrics).await?;
     let level = rules.levels.active(&mut rules.node)?;
     let in_partition =
@@ -144,6 +146,7 @@ pub async fn boot(
         member_list: Members::default(),
         uplink: Uplink::new(&rules.program),
         data_dir: store.shared(),
+        changes,
         block_tokens: authority
             .as_ref()
             .map(|authority| BlockTokens::new(authority, config.grant_period)),
@@ -213,6 +216,7 @@ pub(super) struct Loaded {
     pub(super) rules: Rules,
     started: Output,
     replayed_bytes: u64,
+    changes: Arc<ChangeStore>,
 }
 
 /// Loads the data directory. If a checkpoint is damaged, falls back to the previous one and the log.
@@ -230,13 +234,16 @@ pub(super) async fn load(
             Ok(data_dir) => data_dir,
             Err(e) => return Err(first.unwrap_or(e.into())),
         };
-        match load_from(io, rule_set, metrics, &mut data_dir).await {
+        let (cluster, slot) = (data_dir.identity.cluster, data_dir.checkpoint.unwrap_or(0));
+        let changes = Arc::new(ChangeStore::open(io, &config.data, cluster, slot).await?);
+        match load_from(io, rule_set, metrics, &mut data_dir, &changes).await {
             Ok((rules, started, replayed_bytes)) => {
                 return Ok(Loaded {
                     data_dir,
                     rules,
                     started,
                     replayed_bytes,
+                    changes,
                 });
             }
             Err(e) => {
@@ -259,10 +266,12 @@ async fn load_from(
     rule_set: &RuleSet,
     metrics: &Arc<Metrics>,
     data_dir: &mut DataDir,
+    changes: &Arc<ChangeStore>,
 ) -> Result<(Rules, Output, u64), ServerError> {
     let mut rules = Rules::new(&rule_set.planned, data_dir.identity.nonce, metrics.clone())?;
     let clock = io.clone();
     rules.node.set_clock(Rc::new(move || clock.mono_ns()));
+    rules.changes = Recorder::new(&rules.program, Arc::clone(changes));
     rules.account_file = rule_set.queries.account_file;
     if let Some(entries) = rule_set.queries.trace {
         rules.trace = Some(Trace::start(&mut rules.node, entries).map_err(ServerError::Rules)?);
@@ -361,6 +370,7 @@ impl Rules {
         observe.extend(ReferralEvents::find(&program).map(|events| events.referred));
         observe.extend(Uplink::new(&program).observed());
         observe.extend(PolicyEvents::find(&program).map(|events| events.due));
+        observe.extend(Recorder::observed(&program));
         let options = api::Options {
             observe,
             // Replicated changes are reproduced from the logged votes.
@@ -391,6 +401,7 @@ impl Rules {
             metrics,
             limiter: Default::default(),
             trace: None,
+            changes: None,
             account_file: None,
         })
     }

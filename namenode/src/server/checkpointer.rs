@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::error::ServerError;
+use crate::changes::ChangeStore;
 use crate::metrics::Metrics;
 use crate::mutant::{Mutant, is_active};
 use crate::store::checkpoint::{Part, Writer};
@@ -85,6 +86,7 @@ pub struct Checkpointer {
     requested: bool,
     /// The last checkpoint failed, so only further log entries cause another.
     has_failed: bool,
+    changes: Arc<ChangeStore>,
     /// The runtime that encodes and writes the rows.
     background: Handle,
     metrics: Arc<Metrics>,
@@ -106,6 +108,7 @@ impl Checkpointer {
         config: &Config,
         program: &Program,
         store: &Store,
+        changes: Arc<ChangeStore>,
         background: Handle,
     ) -> Checkpointer {
         let (mut tables, local) = durable_tables(program);
@@ -131,6 +134,7 @@ impl Checkpointer {
             replayed_bytes: 0,
             requested: false,
             has_failed: false,
+            changes,
             background,
             metrics: store.metrics().clone(),
         }
@@ -205,6 +209,7 @@ impl Checkpointer {
             self.replicated,
             store.log.clone(),
             store.shared(),
+            self.changes.clone(),
             pieces,
             node.digest(),
         )));
@@ -344,6 +349,7 @@ async fn write(
     replicated: usize,
     log: Log,
     data_dir: Arc<SharedDir>,
+    changes: Arc<ChangeStore>,
     mut pieces: mpsc::Receiver<(u32, Vec<Row>)>,
     digest: Digest,
 ) -> Result<u64, Arc<StoreError>> {
@@ -365,6 +371,12 @@ async fn write(
         state.abandon().await;
         local.abandon().await;
         return Err(StoreError::differs(slot, written, digest).into());
+    }
+    // A start replays only the later slots.
+    if let Err(e) = changes.write(true).await {
+        state.abandon().await;
+        local.abandon().await;
+        return Err(e.into());
     }
     // A checkpoint must not contain changes that the log could still lose.
     log.wait_durable(local.slot()).await?;

@@ -10,6 +10,7 @@ use super::outbox::Outbox;
 use super::peers::Peers;
 use super::queue::Queue;
 use super::uplink::Uplink;
+use crate::changes::ChangeStore;
 use crate::codec::output::Cluster;
 use crate::codec::{Inputs, PeerEvents};
 use crate::metrics::Metrics;
@@ -80,6 +81,7 @@ pub struct Context {
     pub(super) uplink: Uplink,
     /// The data directory, for checkpoint transfers.
     pub data_dir: Arc<store::SharedDir>,
+    pub(super) changes: Arc<ChangeStore>,
     pub queue: Queue,
     /// The cluster's CA, or `None` without authentication.
     pub authority: Option<Authority>,

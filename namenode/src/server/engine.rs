@@ -18,6 +18,7 @@ use super::node::Rules;
 use super::query::Queries;
 use super::queue::{Backlog, Payload, Queued};
 use super::transfer::TransferError;
+use crate::changes::Recorder;
 use crate::codec::{ConnId, input};
 use crate::metrics::Metrics;
 use crate::store::Store;
@@ -189,6 +190,7 @@ impl Engine {
             &context.config,
             &rules.program,
             &store,
+            context.changes.clone(),
             context.background.clone(),
         );
         let metrics = rules.metrics.clone();
@@ -230,10 +232,18 @@ impl Engine {
     /// # Errors
     /// The fatal error. No message that depends on a failed write has been sent.
     pub async fn run(mut self, stopped: &mut watch::Receiver<Stop>) -> Result<Exit, ServerError> {
+        let maintain = boomfs_io::boxed(super::change_log::maintain(self.context.clone()));
+        let change_log = self.context.background.spawn(maintain);
         let result = match self.work(stopped).await {
             Ok(Some(Stop::Clean)) => self.close().await.map(|()| Exit::Stopped),
             Ok(Some(_)) => Ok(Exit::Stopped),
-            Ok(None) => self.leave().await.map(|()| Exit::Reboot),
+            Ok(None) => {
+                // The fetched checkpoint replaces the slots from which they could be derived again.
+                if let Err(e) = self.context.changes.write(true).await {
+                    tracing::warn!("cannot write the change log: {e}");
+                }
+                self.leave().await.map(|()| Exit::Reboot)
+            }
             Err(e) => Err(e),
         };
         if let Some(transfer) = self.transfer.take() {
@@ -241,6 +251,8 @@ impl Engine {
         }
         self.context.peers.close();
         // No writer may remain when the directory is reopened.
+        change_log.abort();
+        let _ = change_log.await;
         self.checkpointer.abandon().await;
         self.store.log.abandon().await;
         result
@@ -368,6 +380,9 @@ impl Engine {
         // A faulty state must not reach a checkpoint.
         self.fault.take().map_or(Ok(()), Err)?;
         if let Some((rel, row)) = self.rules.levels.raise_format(&self.context.data_dir).await {
+            self.feed_one(rel, row);
+        }
+        if let Some((rel, row)) = self.rules.changes.as_mut().and_then(Recorder::report) {
             self.feed_one(rel, row);
         }
         if self.is_backfilling {

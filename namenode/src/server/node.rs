@@ -1,8 +1,9 @@
 //! The rules, and the node that runs them.
 
 use super::levels::Levels;
+use crate::changes::Recorder;
 use crate::codec::output::Outputs;
-use crate::codec::{Inputs, Observed, PeerEvents};
+use crate::codec::{Inputs, Observed, PeerEvents, input};
 use crate::metrics::Metrics;
 use crate::trace::Trace;
 use overlog::api::{Output, RunError, Time};
@@ -80,6 +81,8 @@ pub struct Rules {
     pub limiter: Limiter,
     /// Present if tracing is on.
     pub trace: Option<Trace>,
+    /// Present if the records of the change log are stored.
+    pub(super) changes: Option<Recorder>,
     /// See `QueryOptions`.
     pub account_file: Option<fn(&str) -> String>,
 }
@@ -87,13 +90,17 @@ pub struct Rules {
 impl Rules {
     /// One run.
     pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
-        if inputs
+        let decided = inputs
             .first()
-            .is_some_and(|(rel, _)| *rel == self.inputs.decided)
-        {
+            .filter(|(rel, _)| *rel == self.inputs.decided);
+        let slot = decided.map(|(_, row)| input::slot_of(row));
+        if slot.is_some() {
             self.levels.prepare_slot(&mut self.node);
         }
-        let output = self.node.run(inputs, time)?;
+        let mut output = self.node.run(inputs, time)?;
+        if let Some(changes) = &mut self.changes {
+            changes.record(slot, &mut output.observed);
+        }
         self.note(&output, time);
         Ok(output)
     }

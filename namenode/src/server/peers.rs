@@ -267,6 +267,16 @@ impl Peers {
             .map(|l| l.queue.host().clone())
     }
 
+    /// The nonces and addresses of the other members.
+    pub fn members(&self) -> Vec<(u64, String)> {
+        let links = lock(&self.links);
+        let kept = links
+            .iter()
+            .filter(|(_, link)| link.queue.kept.load(Ordering::Relaxed));
+        kept.map(|(nonce, link)| (*nonce, link.queue.host().clone()))
+            .collect()
+    }
+
     /// Sends one run's messages to a peer.
     pub fn send(&self, nonce: u64, rows: Rows) {
         let mut links = lock(&self.links);

@@ -8,6 +8,7 @@ mod namenode;
 mod query;
 mod relay;
 mod release;
+mod storage;
 mod unknown;
 
 pub use error::Disconnect;
@@ -611,6 +612,14 @@ impl Reader {
     async fn read(&mut self, req: u64, mut caller: Caller, op: ReadOp) -> Result<(), Disconnect> {
         let result = if op == ReadOp::Identify {
             Ok(Answer::Identity(self.identity()))
+        } else if let ReadOp::Changes {
+            from,
+            needs_all,
+            filter,
+        } = op
+        {
+            self.submit_burst().await?;
+            Box::pin(self.changes(from, needs_all, filter)).await
         } else {
             let req = i64::try_from(req)
                 .map_err(|_| Disconnect::Unexpected("client (request ID out of range)"))?;
@@ -718,6 +727,16 @@ impl Reader {
                 ToNameNode::Partitions { partitions } => self.partitions(node, &partitions).await?,
                 ToNameNode::Release { .. } => {}
                 ToNameNode::Positions { positions } => self.positions(node, &positions).await?,
+                ToNameNode::Labels { class, is_own_host } => {
+                    self.labels(node, class, is_own_host).await?
+                }
+                ToNameNode::LocateStripe { block } => {
+                    self.answered("requests_stripe", node, block.0).await?
+                }
+                ToNameNode::Coding { id, task, state } => {
+                    self.coding(node, id, task, &state).await?
+                }
+                ToNameNode::Stripes { stripes } => self.stripes(node, &stripes).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }
         }

@@ -194,6 +194,9 @@ impl Metadata {
             let id = session.into_iter().next().unwrap_or(Value::Int(0));
             self.apply(io, "expire", id, Vec::new())?;
         }
+        if !rows(&mut self.rules, "change_log")?.is_empty() {
+            self.apply(io, "restart_change_log", Value::Int(0), Vec::new())?;
+        }
 
         let mut tables = Tables::of(&self.rules);
         let mut state = seed.checkpoint(Part::State, self.slot, tables.about.clone());

@@ -51,6 +51,10 @@ pub const ROWS: u16 = 0x0215;
 pub const FOOTER: u16 = 0x0216;
 /// Kind of the record that says where the root partition is.
 pub const PARTITION: u16 = 0x0218;
+/// Kind of the first record in a file of the change log.
+pub const CHANGES: u16 = 0x0219;
+/// Kind of the further records in such a file.
+pub const CHANGE_ROWS: u16 = 0x021a;
 
 /// Identifies a NameNode's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

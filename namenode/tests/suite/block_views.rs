@@ -53,6 +53,22 @@ fn block_views_agree_with_a_count_of_the_reported_replicas() {
 }
 
 #[test]
+fn a_new_block_is_missing_only_when_its_report_is_overdue() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let open = c.attr(&mut a, create_with(1, "open", true, true, 0)).ino;
+    c.add_block(&mut a, open, 0);
+    let [late, lost, absent] = ["f", "g", "h"].map(|name| file(&mut c, &mut a, name, &[]));
+    assert_eq!(c.column("missing", 0), [0; 0]);
+    let (conn, node) = &nodes[0];
+    c.received(conn, *node, &[(late, 1, 100), (lost, 1, 100)], &[]);
+    c.received(conn, *node, &[], &[lost]);
+    assert_eq!(c.column("missing", 0), [lost]);
+    pass(&mut c, &a, &nodes, 3);
+    assert_eq!(c.column("missing", 0), [lost, absent]);
+    assert!(c.rows("awaited_block").is_empty());
+}
+
+#[test]
 fn last_replicas_are_copied_first_and_each_finished_copy_starts_the_next() {
     let (mut c, mut a, nodes) = cluster(3, 3);
     // Only one of these fits into the bytes that may be in flight.

@@ -250,6 +250,7 @@ fn incremental_reports_add_and_remove_replicas() {
     let (mut c, mut a, nodes) = cluster(1, 1);
     let block = file(&mut c, &mut a, "f", &[]);
     let (conn, node) = &nodes[0];
+    pass(&mut c, &a, &nodes, 3);
     assert_eq!(
         c.rows("missing"),
         [vec![i(block), c.rows("block")[0][1].clone()]]

@@ -7,6 +7,7 @@ mod commands;
 pub use commands::*;
 
 use crate::lockstep::{Lockstep, Plans};
+use boomfs_namenode::changes::{Recorder, records_of};
 use boomfs_namenode::rules;
 use overlog::api::{Options, Output, RunError, Time};
 use overlog::ir::{Program, RelId, RelKind, TableClass};
@@ -156,6 +157,8 @@ pub struct Driver {
     pub ticks: u64,
     /// Of sessions that were opened.
     pub nonces: BTreeMap<i64, i64>,
+    /// The records of the change log.
+    pub changes: Vec<Vec<Value>>,
 }
 
 pub const SECOND: i64 = 1_000_000_000;
@@ -164,7 +167,8 @@ pub const START: i64 = 1_700_000_000 * SECOND;
 /// The events for the server that tests need. Released rules lack the second.
 pub fn observed(program: &Program) -> Vec<RelId> {
     let names = ["propose", "start_backfill"];
-    names.iter().filter_map(|name| program.find(name)).collect()
+    let known = names.iter().filter_map(|name| program.find(name));
+    known.chain(Recorder::observed(program)).collect()
 }
 
 impl Driver {
@@ -216,6 +220,7 @@ impl Driver {
             sent: vec![],
             ticks: 0,
             nonces: BTreeMap::new(),
+            changes: vec![],
         };
         let time = cluster.time();
         let output = cluster.node.start(true, time).unwrap();
@@ -279,7 +284,11 @@ impl Driver {
         self.run(vec![row]);
     }
 
-    fn take(&mut self, output: Output) -> Vec<Value> {
+    fn take(&mut self, mut output: Output) -> Vec<Value> {
+        self.changes
+            .extend(records_of(&self.program, &output.observed));
+        let recorded = Recorder::observed(&self.program);
+        output.observed.retain(|(rel, _)| !recorded.contains(rel));
         assert_eq!(output.errors, vec![], "errors in rules");
         assert_eq!(output.conflicts, vec![], "conflicts");
         assert_eq!(output.violations, vec![], "violated invariants");

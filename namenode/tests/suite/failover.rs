@@ -46,11 +46,11 @@ impl Net {
             .collect()
     }
 
-    /// Like [`Net::calm`], with this delay for every message.
-    fn delayed(&mut self, one_way: i64, span: i64) {
+    /// Like [`Net::calm`], with this delay for the replies to heartbeats.
+    fn delayed(&mut self, round_trip: i64, span: i64) {
         let (end, mut queued) = (self.now + span, Vec::new());
         while self.now < end {
-            let due = self.now + one_way;
+            let due = self.now + round_trip;
             queued.extend(
                 self.flying
                     .drain(..)
@@ -71,7 +71,7 @@ fn one_follower_replaces_an_exited_leader_after_the_read_lease() {
         for _ in 0..6 {
             net.stop(leader, &mut Rng(1));
             let before = net.rounds();
-            let took = net.suspect(leader, &Vec::from_iter(0..count), 60);
+            let took = net.suspect(leader, &Vec::from_iter(0..count), 80);
             assert!(took.is_some(), "{}", net.show());
             let candidates = before.iter().zip(net.rounds()).filter(|(a, b)| *a != b);
             assert_eq!(candidates.count(), 1);
@@ -132,7 +132,7 @@ fn a_follower_waits_the_whole_grant_without_terms_and_after_a_restart() {
 fn the_timeout_replaces_a_successor_whose_disk_hangs() {
     let (mut net, leader) = elected(5, 5, DEFAULT);
     net.stop(leader, &mut Rng(1));
-    net.now += 50 * MS;
+    net.now += 80 * MS;
     let successor = usize::from(leader == 0);
     (0..5).for_each(|at| net.tell(at, "peer_down", &[addr(leader)]));
     for InFlight { to, rel, row, .. } in std::mem::take(&mut net.flying) {
@@ -149,12 +149,12 @@ fn the_timeout_replaces_a_successor_whose_disk_hangs() {
 #[test]
 fn the_read_lease_follows_the_round_trip_time_unless_it_is_set() {
     for (fixed, leases) in [
-        (0, [20..=20, 150..=200, 20..=20]),
+        (0, [56..=60, 90..=134, 56..=60]),
         (60, [60..=60, 60..=60, 60..=60]),
     ] {
         let (mut net, leader) = elected(3, 6, [250 * MS, fixed * MS]);
-        for (one_way, lease) in [0, 20 * MS, 0].into_iter().zip(leases) {
-            net.delayed(one_way, 3_000 * MS);
+        for (round_trip, lease) in [0, 20 * MS, 0].into_iter().zip(leases) {
+            net.delayed(round_trip, 3_000 * MS);
             let found = net.first_int(leader, "read_lease") / MS;
             assert!(lease.contains(&found), "{found} ms");
         }
@@ -176,7 +176,7 @@ fn a_longer_election_timeout_outlasts_a_stall_but_does_not_delay_a_hint() {
     net.calm(500 * MS);
     assert_eq!((net.rounds(), net.leader()), (before, Some(leader)));
     net.stop(leader, &mut Rng(1));
-    assert!(net.suspect(leader, &[0, 1, 2], 60).is_some());
+    assert!(net.suspect(leader, &[0, 1, 2], 80).is_some());
 }
 
 #[test]

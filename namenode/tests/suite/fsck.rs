@@ -97,7 +97,11 @@ fn each_check_names_the_path_of_its_damage() {
         state
     };
     let missing_in_cluster = ["missing_blocks /d/f", "missing_blocks 0"];
-    let cases: [(State, &[&str]); 23] = [
+    let cases: [(State, &[&str]); 24] = [
+        (
+            with("stripe_part", &[i(778), i(777), i(4096)]),
+            &["stripes 0"],
+        ),
         (
             with("block_ref", &[i(file), i(0), i(block), i(100), i(1)]),
             &["shared_blocks /d/f"],

@@ -147,9 +147,21 @@ fn query_tree(c: &mut Driver, top: i64, snapshot: Option<i64>) -> Vec<Vec<Vec<Va
         "r(I, F, D, B, A) :- dir_usage(I, F, D, B, A)".to_owned(),
         format!("r(I, Path) :- fqpath(P, I), {relative}"),
         format!("r(I, Path, S) :- file(P, I, S), {relative}"),
+        format!("r(I, Path) :- dirstat(I), fqpath(P, I), {relative}"),
+        format!("r(I, Path, N) :- entry(Parent: P, Name: N, Kind: file, Ino: I), {relative}"),
     ];
+    // Aggregates would count a row that is derived twice.
+    let totals = [
+        "r(count<*>, sum<N>) :- inode(I, Nlink: N)",
+        "r(K, count<*>) :- inode(I, K), dirstat(I)",
+        "r(I, count<*>) :- dentry(I, _, F), inode(F)",
+        "r(top<3, [T, I]>) :- inode(I, Mtime: T)",
+        "r(least<3, I>) :- inode(I)",
+        "r(K, count<*>, sum<S>) :- entry(_, _, K, S, Ino: I), K == dir",
+    ];
+    let queries = queries.iter().map(String::as_str).chain(totals);
     let run = |query| run_query(&mut c.node, &format!("{context} ? {query}, inside(I);")).0;
-    queries.map(run).into()
+    queries.map(run).collect()
 }
 
 const DIRS: [&str; 5] = ["t", "t/a", "t/a/b", "u", "u/a"];
@@ -190,6 +202,9 @@ fn snapshots_never_change_and_all_space_returns() {
         let (mut c, mut a, nodes) = cluster(1, 1);
         let (c, a, mut random) = (&mut c, &mut a, Random(seed));
         c.batch(a, &DIRS.map(|dir| mkdir(1, dir)));
+        // With these, a snapshot of t has most inodes, and queries scan it in another way.
+        let padding = (0..seed % 2 * 60).map(|n| create(1, &format!("t/p{n}")));
+        c.batch(a, &Vec::from_iter(padding.chain([create(1, "t/p")])));
         let mut taken = Vec::new();
         for round in 0..10 {
             for _ in 0..4 {
@@ -250,6 +265,37 @@ fn snapshots_never_change_and_all_space_returns() {
         ] {
             assert_eq!(c.rows(table).len(), 0, "seed {seed}, {table}");
         }
+    }
+}
+
+#[test]
+fn a_scan_of_a_snapshot_takes_about_the_steps_of_a_live_one() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (c, a) = (&mut c, &mut a);
+    for dir in ["a", "b", "c", "d"] {
+        c.ok(a, mkdir(1, dir));
+        for part in 0..10 {
+            let files = (0..200).map(|n| create(1, &format!("{dir}/f{part}-{n}")));
+            c.batch(a, &Vec::from_iter(files));
+        }
+    }
+    take(c, a, &nodes, 1, "s");
+    let id = c.column("newest_snapshot", 0)[0];
+    c.batch(a, &[unlink(1, "a/f0-0"), create(1, "a/new")]);
+    for query in [
+        "? r(U, count<I>, sum<S>) :- inode(I, Uid: U, Size: S);",
+        "? r(count<N>) :- dentry(_, N, _, _), N != \"\";",
+        "? r(U, count<*>) :- entry(Kind: file, User: U, First: true);",
+        "? r(P) :- file(P), ends_with(P, \"9-199\");",
+    ] {
+        let (live, live_steps) = run_query(&mut c.node, query);
+        let (past, steps) = run_query(&mut c.node, &format!("at_snapshot({id}); {query}"));
+        assert_eq!(past.len(), live.len(), "{query}");
+        // Planning the cases takes a fixed number of steps.
+        assert!(
+            steps < 3 * live_steps + 100_000,
+            "{query}: {steps}, {live_steps}"
+        );
     }
 }
 

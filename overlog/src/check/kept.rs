@@ -22,8 +22,12 @@ impl Checker<'_> {
                 self.keep(of, &mut kept, &format!("the change event {name}"), None);
             }
         }
-        let rules = self.program.rules.clone();
-        for rule in rules.iter().filter(|r| r.head.action != Action::Derive) {
+        let mut view_rules = Vec::new();
+        for rule in &self.program.rules {
+            if rule.head.action == Action::Derive {
+                view_rules.push(rule.clone());
+                continue;
+            }
             for rel in reads(&rule.body) {
                 if self.relation(rel).is_view() && !self.info(rel).lazy {
                     kept.insert(rel);
@@ -32,8 +36,8 @@ impl Checker<'_> {
         }
         loop {
             let before = kept.len();
-            for rule in &rules {
-                if rule.head.action == Action::Derive && kept.contains(&rule.head.rel) {
+            for rule in &view_rules {
+                if kept.contains(&rule.head.rel) {
                     let mut read = reads(&rule.body);
                     if read.iter().any(|rel| self.info(*rel).lazy)
                         && let Some(rollup) = Rollup::of(&self.program, rule.head.rel)

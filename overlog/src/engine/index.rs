@@ -316,6 +316,59 @@ impl Cursor {
         exists
     }
 
+    /// Passes the following rows to `take`, as long as it returns true and they need neither a merge nor a check of
+    /// the upper bound or the multiplicity. Each counts as stepped to.
+    #[inline]
+    pub(crate) fn take_run<'s>(
+        &mut self,
+        snapshot: &'s Snapshot,
+        mut take: impl FnMut(&'s [u8], &'s [u8]) -> bool,
+    ) {
+        let is_alone = self.parts.len() == 1;
+        let Some(part) = self
+            .parts
+            .first_mut()
+            .filter(|_| self.seek.high.is_none() && self.deleted == 0)
+        else {
+            return;
+        };
+        let Some(batch) = snapshot.batches.get(part.batch) else {
+            return;
+        };
+        let (keys, vals) = (&batch.storage.keys, &batch.storage.vals);
+        let all_exist = matches!(batch.storage.upds.diffs[..], [diff] if diff > 0);
+        // The last row is left to an ordinary step, which ends the part.
+        let end = if is_alone {
+            part.key_end
+        } else {
+            self.alone_until.min(part.key_end)
+        };
+        let Part {
+            mut key,
+            mut val,
+            mut val_end,
+            ..
+        } = *part;
+        let (mut last, mut continues) = ((key, val), true);
+        let first_val = val;
+        while continues && key < end && (key + 1 < part.key_end || val + 1 < val_end) {
+            if !all_exist && multiplicity(batch, val) <= 0 {
+                break;
+            }
+            last = (key, val);
+            continues = take(keys.index(key), vals.vals.index(val));
+            val += 1;
+            if val == val_end {
+                key += 1;
+                val_end = vals.offs.index(key + 1);
+            }
+        }
+        if val > first_val {
+            self.at = (part.batch, last.0, last.1);
+            (part.key, part.val, part.val_end) = (key, val, val_end);
+        }
+    }
+
     /// Counts a deleted row, and jumps to the end of a gap that contains it.
     #[inline(never)]
     fn pass_deleted(&mut self, snapshot: &Snapshot) {

@@ -100,9 +100,15 @@ impl OffsetList {
                     _ => (0, 0),
                 }
             }
-            _ if index == 0 => (0, self.index(0)),
-            _ => (self.index(index - 1), self.index(index)),
+            _ => self.other_bounds(index),
         }
+    }
+
+    /// Separate, so that the usual cases are inlined.
+    #[inline(never)]
+    fn other_bounds(&self, index: usize) -> (usize, usize) {
+        let start = index.checked_sub(1).map_or(0, |before| self.index(before));
+        (start, self.index(index))
     }
 
     /// The memory in use.

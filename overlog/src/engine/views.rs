@@ -23,6 +23,7 @@ mod local;
 mod merge;
 mod monotone;
 mod operators;
+mod pacing;
 mod pattern;
 mod recursion;
 mod rollup;
@@ -53,6 +54,7 @@ use timely::worker::Worker;
 
 pub(crate) use batches::for_each_update;
 pub(crate) use continuous::render_continuous;
+pub(crate) use pacing::Backlogs;
 pub use sink::Sink;
 
 /// The dataflow of one view, or of views that depend on one another.

@@ -109,12 +109,19 @@ fn ends_with<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     strings(args, <[u8]>::ends_with)
 }
 
-fn strings<'a>(args: &[Ev<'a>], test: fn(&[u8], &[u8]) -> bool) -> Option<Ev<'a>> {
+#[inline]
+fn strings<'a>(args: &[Ev<'a>], test: impl Fn(&[u8], &[u8]) -> bool) -> Option<Ev<'a>> {
     let [whole, part] = args else { return None };
-    Some(Ev::Bool(test(
-        &text(whole.packed()?)?,
-        &text(part.packed()?)?,
-    )))
+    let (whole, part) = (whole.packed()?, part.packed()?);
+    Some(Ev::Bool(match (whole, part) {
+        // Escaped text gives the same answer, unless the part could begin within the escape of a zero byte.
+        ([packed::STR, whole @ .., 0, 0], [packed::STR, part @ .., 0, 0])
+            if part.first() != Some(&0xff) =>
+        {
+            test(whole, part)
+        }
+        _ => test(&text(whole)?, &text(part)?),
+    }))
 }
 
 fn size<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {

@@ -264,6 +264,7 @@ fn fast_paths_match_general_implementations() {
         Value::str(""),
         Value::str("a\0b"),
         Value::str("\0"),
+        Value::str(b"\xffb"),
         Value::bytes(b"ab"),
         list(&[]),
         list(&[int(2)]),

@@ -1,6 +1,7 @@
 //! Finds the time windows of rules: comparisons with `now()` in a view whose time advances.
 //!
 //! Each becomes `now() >= X` or `now() < X`, where X does not depend on the time. A row then enters or leaves the view once.
+//! X is written as a list `[A, B, C]` for `A - B + C`, which may overflow although the original comparison does not.
 
 use crate::functions::EvalError;
 use crate::ir::{BinaryOp, Expr, HeadArg, Program, Rule, Term, UnaryOp, VarId};
@@ -23,11 +24,15 @@ pub(crate) fn bound<'e>(program: &Program, test: &'e Expr) -> Option<(&'e Expr, 
     }
 }
 
-pub(crate) fn check_time(time: &Row) -> Result<(), EvalError> {
-    let error = || EvalError("now() must be compared with an int".to_owned());
-    packed::unpack_int(time.as_bytes())
-        .map(drop)
-        .ok_or_else(error)
+/// The time that the value of an X stands for, limited to the range of an int.
+pub(crate) fn time(value: &Row) -> Result<Row, EvalError> {
+    let mut terms = packed::list_items(value.as_bytes()).map(packed::unpack_int);
+    let mut next = || {
+        let error = || EvalError("now() must be compared with an int".to_owned());
+        terms.next().flatten().ok_or_else(error)
+    };
+    let time = next()?.saturating_sub(next()?).saturating_add(next()?);
+    Ok(Row::new(&[Value::Int(time)]))
 }
 
 fn is_now(program: &Program, e: &Expr) -> bool {
@@ -130,20 +135,20 @@ fn extract(program: &Program, e: &mut Expr, now: &mut Option<Expr>) -> Option<i6
 }
 
 fn comparison(program: &Program, test: &Expr) -> Option<Expr> {
-    use BinaryOp::{Add, Ge, Gt, Le, Lt, Sub};
-    let binary = |op, a, b| Expr::Binary(op, Box::new(a), Box::new(b));
+    use BinaryOp::{Ge, Gt, Le, Lt};
     let (mut less, mut more, is_strict) = match test.clone() {
         Expr::Binary(op @ (Lt | Le), a, b) => (*a, *b, op == Lt),
         Expr::Binary(op @ (Gt | Ge), a, b) => (*b, *a, op == Gt),
         _ => return None,
     };
     let mut now = None;
-    let (op, time, is_after) =
+    let (op, first, second, is_after) =
         match extract(program, &mut more, &mut now)? - extract(program, &mut less, &mut now)? {
-            1 => (Ge, binary(Sub, less, more), is_strict),
-            -1 => (Lt, binary(Sub, more, less), !is_strict),
+            1 => (Ge, less, more, is_strict),
+            -1 => (Lt, more, less, !is_strict),
             _ => return None,
         };
     let offset = Expr::Const(Value::Int(is_after.into()).into());
-    Some(binary(op, now?, binary(Add, time, offset)))
+    let time = Expr::List(vec![first, second, offset]);
+    Some(Expr::Binary(op, Box::new(now?), Box::new(time)))
 }

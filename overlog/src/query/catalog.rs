@@ -1,6 +1,7 @@
 //! The definitions of the views that a query evaluates itself, and what is known about their keys.
 
 use super::clause::{Clause, Vars, atom_vars, atoms, can_run, exposed, is_known, size};
+use super::hints::ViewHint;
 use crate::functions::{EvalError, Function};
 use crate::ir::{Expr, FnId, HeadArg, Lattice, Program, RelId, Rule, Term, Type};
 use crate::packed::Row;
@@ -142,6 +143,7 @@ impl Catalog {
             names: Rc::new(rule.vars.iter().map(|var| var.name.clone()).collect()),
             strict: strict.then_some(rule.body.len()),
             rule: rule.name.as_str().into(),
+            is_case: false,
         }))
     }
 
@@ -202,7 +204,8 @@ impl Catalog {
         rel
     }
 
-    /// Columns that identify a row. The declared keys of a view are only an invariant, so they are not relied on.
+    /// Columns that identify a row. The declared keys of a view are only an invariant, so they are not relied on
+    /// without a hint.
     pub fn key(&self, rel: RelId, columns: usize) -> Vec<usize> {
         if self.paths == Some(rel) {
             return vec![0];
@@ -211,7 +214,7 @@ impl Catalog {
             .program
             .relations
             .get(rel.0 as usize)
-            .filter(|r| r.is_table())
+            .filter(|r| r.is_table() || ViewHint::Cases.is_on(&self.program, rel))
         {
             return table.keys.clone();
         }

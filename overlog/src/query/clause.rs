@@ -19,6 +19,8 @@ pub(super) struct Clause {
     pub strict: Option<usize>,
     /// The name of its rule, for warnings.
     pub rule: Rc<str>,
+    /// It has inlined rules of views (`cases`), with many terms that select almost every row.
+    pub is_case: bool,
 }
 
 impl Clause {
@@ -31,6 +33,7 @@ impl Clause {
             names: Rc::new(vec![String::new(); columns]),
             strict: None,
             rule: QUERY_RULE.into(),
+            is_case: false,
         }
     }
 

@@ -5,7 +5,7 @@ use super::clause::{Clause, Vars, atoms};
 use super::collections::{Log, Map, project};
 use super::context::{Context, Demanded, Scope, Task, boxed};
 use super::groups::Groups;
-use super::runner::Runner;
+use super::runner::{Output, Runner};
 use super::table::Table;
 use super::warnings::Warnings;
 use crate::engine::tables::columns_of;
@@ -112,13 +112,17 @@ impl Context {
             steps,
         };
         let mut demanded = earlier.unwrap_or_else(|| empty(0));
+        let earlier_steps = demanded.steps;
         self.meter.charge(8);
+        demanded.steps += 8;
+        // Once separate demands have cost much more than a complete evaluation would, the view is completed.
+        if given.is_empty()
+            || earlier_steps > 0 && earlier_steps as f64 > 8.0 * self.view_estimate(rel, &[]).cost
+        {
+            self.materialize(rel).await?;
+            return Ok((self.existing(rel).unwrap_or(demanded.table), true));
+        }
         if !demanded.done.contains_key(values) {
-            // Once separate evaluations have cost much more than a complete one would, the view is completed.
-            if given.is_empty() || demanded.steps as f64 > 8.0 * self.view_estimate(rel, &[]).cost {
-                self.materialize(rel).await?;
-                return Ok((self.existing(rel).unwrap_or(demanded.table), true));
-            }
             if demanded.done.len() + demanded.table.len() > DEMANDS_KEPT {
                 demanded = empty(demanded.steps);
             }
@@ -260,20 +264,35 @@ impl Context {
         marks_failure: bool,
         sink: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Option<Groups>, String> {
+        // Splitting would cost more than it saves in the evaluation for one demand.
+        let cases = |clause: &Rc<Clause>| match given {
+            [] => self.cases(clause),
+            _ => vec![Rc::clone(clause)],
+        };
         if !clause.is_grouped() {
-            let (mut runner, cols) = self.head_runner(clause, given);
-            if runner.bind(&cols, values) {
-                self.heads(&mut runner, sink).await?;
+            for case in cases(clause) {
+                let (mut runner, cols) = self.head_runner(&case, given);
+                if runner.bind(&cols, values) && !self.heads(&mut runner, sink).await? {
+                    break;
+                }
             }
             return Ok(None);
         }
         let mut groups = Groups::new(clause, &self.meter, self.catalog.incremental);
         for (at, band) in self.aggregate_bands(clause).iter().enumerate() {
-            let (mut runner, cols) = self.head_runner(band, given);
-            if (at > 0 && groups.close_ranking(false)) || !runner.bind(&cols, values) {
+            if at > 0 && groups.close_ranking(false) {
                 break;
             }
-            groups.load(self, &mut runner).await?;
+            let cases = cases(band);
+            for case in &cases {
+                let (mut runner, cols) = self.head_runner(case, given);
+                match (runner.bind(&cols, values), cases.len()) {
+                    (false, _) => {}
+                    (true, 1) => groups.load(self, &mut runner).await?,
+                    // A ranking must not end early because of another case's values.
+                    (true, _) => _ = runner.run_into(self, Output::Groups(&mut groups)).await?,
+                }
+            }
         }
         for key in groups.keys() {
             if self

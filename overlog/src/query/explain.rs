@@ -58,8 +58,20 @@ impl Explainer<'_> {
             .iter()
             .flat_map(|band| self.context.aggregate_bands(band))
             .collect();
-        if let Some(first) = bands.first() {
+        let cases = bands
+            .first()
+            .map_or(Vec::new(), |band| match given.is_empty() {
+                true => self.context.cases(band),
+                false => vec![Rc::clone(band)],
+            });
+        if let Some(first) = cases.first() {
             self.plan(&self.context.plan(first, given, &[]), 1);
+        }
+        if cases.len() > 1 {
+            self.lines.push(format!(
+                "  This is the first of {} cases, one for each combination of the views' rules",
+                cases.len()
+            ));
         }
         if bands.len() > 1 {
             self.lines.push(

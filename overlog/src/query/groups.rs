@@ -5,6 +5,7 @@ use super::collections::{Key, Least, Map, invert};
 use super::context::Context;
 use super::meter::{Meter, Reservation};
 use super::ranking::rank;
+use super::short_keys::{ShortKey, ShortKeys};
 use crate::engine::agg::{Acc, int_total};
 use crate::engine::tables::end_of;
 use crate::eval::Slots;
@@ -13,12 +14,16 @@ use crate::functions::MAX_BYTES;
 use crate::ir::{AggOp, Aggregate, Expr, HeadArg};
 use crate::packed::{self, Row};
 use crate::value::Value;
+use crate::visit::vars_of;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
 
 /// Groups that are also found by hash. The bound keeps rehashing short.
 const HASHED: usize = 1 << 14;
+
+/// The most computed keys that are remembered, and the most bytes of one with its argument.
+const COMPUTED_KEYS: (usize, usize) = (1_024, 128);
 
 /// Runners-up that a subscription keeps for an ungrouped ranking, to replace retracted values.
 const RUNNERS_UP: usize = 4_096;
@@ -61,10 +66,18 @@ pub(super) struct Groups {
     /// Whether the key and the arguments of each aggregate are at most one variable, so nothing has to be evaluated.
     borrows_slots: bool,
     key_slot: Option<usize>,
+    /// The variable from which the key is computed, as in `user_name(Uid)`, if nothing else has to be evaluated.
+    argument_slot: Option<usize>,
+    /// Keys by the value of that variable.
+    computed_keys: HashMap<Key, Rc<[u8]>>,
     contribution: Vec<u8>,
     columns: Vec<Column>,
     all: Map<Rc<RefCell<Group>>>,
     hashed: HashMap<Key, Rc<RefCell<Group>>>,
+    /// If the aggregates are only counts and totals of variables: the position and the variable of each total.
+    totals: Option<Vec<(usize, usize)>>,
+    /// For those, groups by the value of the only variable in the key. One without contributions has been removed.
+    recent: ShortKeys<Rc<RefCell<Group>>>,
     scratch: Vec<u8>,
     meter: Rc<Meter>,
 }
@@ -86,12 +99,26 @@ impl Groups {
                 inverted,
             }
         });
+        let is_plain = |agg: &Aggregate| matches!(agg.args[..], [] | [Expr::Var(_)]);
+        let is_simple = key_columns <= 1 && clause.aggregates().all(is_plain);
+        let arguments = Vec::from_iter(clause.plain().flat_map(vars_of));
+        let is_total =
+            |agg: &Aggregate| matches!(agg.op, AggOp::CountAll | AggOp::Sum | AggOp::Avg);
+        let totals = (clause.aggregates().enumerate())
+            .filter_map(|(at, agg)| Some((at, first_slot(&agg.args)?)));
+        let has_only_totals =
+            is_simple && arguments.len() == key_columns && clause.aggregates().all(is_total);
         Groups {
+            totals: has_only_totals.then(|| totals.collect()),
+            recent: ShortKeys::default(),
             clause: Rc::clone(clause),
             key_columns,
-            borrows_slots: key_columns <= 1
-                && clause.aggregates().all(|agg| agg.args.len() <= 1)
-                && clause.outputs().all(|e| matches!(e, Expr::Var(_))),
+            borrows_slots: is_simple && clause.plain().all(|e| matches!(e, Expr::Var(_))),
+            argument_slot: match arguments[..] {
+                [var] if is_simple => Some(var.0 as usize),
+                _ => None,
+            },
+            computed_keys: HashMap::new(),
             key_slot: first_slot(clause.plain()),
             contribution: Vec::new(),
             columns: columns.collect(),
@@ -155,15 +182,50 @@ impl Groups {
     /// Adds the contribution of a binding. An error leaves the groups unchanged.
     #[inline]
     pub fn add_binding(&mut self, context: &Context, slots: &impl Slots) -> Result<(), String> {
+        if let Some(totals) = &self.totals
+            && let Some(key) =
+                ShortKey::new(self.argument_slot.map_or(&[][..], |at| slots.slot(at)))
+            && let Some(group) = self.recent.get(key)
+            && let group = &mut *group.borrow_mut()
+            && group.contributions > 0
+        {
+            group.contributions += 1;
+            for (at, slot) in totals {
+                if let Some(state) = group.states.get_mut(*at) {
+                    state.add_number(slots.slot(*slot), 1, &mut group.memory);
+                }
+            }
+            return Ok(());
+        }
+        self.add_other_binding(context, slots)
+    }
+
+    #[inline(never)]
+    fn add_other_binding(&mut self, context: &Context, slots: &impl Slots) -> Result<(), String> {
         let value = |slot: Option<usize>| slot.map_or(&[][..], |at| slots.slot(at));
-        if self.borrows_slots {
-            self.accumulate(value(self.key_slot), 1, |column| {
-                value(first_slot(&column.agg.args))
-            });
+        let argument = self.argument_slot.map(|at| slots.slot(at));
+        let computed = argument.and_then(|argument| self.computed_keys.get(argument).cloned());
+        if let Some(key) = computed
+            .as_deref()
+            .or(self.borrows_slots.then(|| value(self.key_slot)))
+        {
+            let group = self.accumulate(key, 1, |column| value(first_slot(&column.agg.args)));
+            if self.totals.is_some()
+                && let Some(short) = ShortKey::new(argument.unwrap_or_default())
+            {
+                self.recent.insert(short, group);
+            }
             return Ok(());
         }
         let mut contribution = std::mem::take(&mut self.contribution);
         if context.head(&self.clause, slots, &mut contribution)? {
+            let key = self.key_of(&contribution);
+            if let Some(argument) = argument
+                && self.computed_keys.len() < COMPUTED_KEYS.0
+                && argument.len() + key.len() <= COMPUTED_KEYS.1
+            {
+                self.computed_keys.insert(argument.into(), key.into());
+            }
             self.add(&contribution, 1);
         }
         self.contribution = contribution;
@@ -185,13 +247,14 @@ impl Groups {
         key: &[u8],
         diff: i64,
         mut args_of: impl FnMut(&Column) -> &'a [u8],
-    ) {
+    ) -> Rc<RefCell<Group>> {
         let group = self.group(key);
+        let mut borrowed = group.borrow_mut();
         let Group {
             contributions,
             states,
             memory,
-        } = &mut *group.borrow_mut();
+        } = &mut *borrowed;
         *contributions += diff;
         for (column, state) in self.columns.iter().zip(states) {
             let args = args_of(column);
@@ -210,6 +273,8 @@ impl Groups {
             self.all.remove(key);
             self.hashed.remove(key);
         }
+        drop(borrowed);
+        group
     }
 
     /// If an ungrouped ranking has enough values, accepts that the worse ones are not read, and returns true.
@@ -292,7 +357,14 @@ impl State {
     fn add_number(&mut self, value: &[u8], diff: i64, memory: &mut Reservation) {
         if let Some(int) = packed::unpack_int(value) {
             self.ints += i128::from(int) * i128::from(diff);
-        } else if let Some((Value::Float(x), _)) = packed::unpack(value, 0)
+        } else {
+            self.add_other_number(value, diff, memory);
+        }
+    }
+
+    #[cold]
+    fn add_other_number(&mut self, value: &[u8], diff: i64, memory: &mut Reservation) {
+        if let Some((Value::Float(x), _)) = packed::unpack(value, 0)
             && x.is_finite()
         {
             let floats = self.floats.get_or_insert_with(|| {

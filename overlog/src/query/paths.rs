@@ -75,13 +75,17 @@ impl Paths {
     fn resolve(&self, path: &[u8], version: Version) -> Option<Vec<u8>> {
         let mut names = path.split(|byte| *byte == b'/');
         names.next().filter(|first| first.is_empty())?;
-        names.try_fold(self.root.as_bytes().to_vec(), |mut key, name| {
-            self.meter.charge(3);
-            pack_text(name, &mut key);
-            let primary = self.entries.arrangements.first()?;
-            primary.point(version, &key, |rest, _| {
-                packed::split_first(rest).0.to_vec()
-            })
+        names.try_fold(self.root.as_bytes().to_vec(), |branch, name| {
+            self.child(branch, name, version)
+        })
+    }
+
+    fn child(&self, mut branch: Vec<u8>, name: &[u8], version: Version) -> Option<Vec<u8>> {
+        self.meter.charge(3);
+        pack_text(name, &mut branch);
+        let primary = self.entries.arrangements.first()?;
+        primary.point(version, &branch, |rest, _| {
+            packed::split_first(rest).0.to_vec()
         })
     }
 
@@ -235,6 +239,8 @@ pub(super) struct PathReader {
     node: Vec<u8>,
     names: Reader,
     climber: AncestorWalk,
+    /// The path of the last branch that was resolved, and its node.
+    resolved: Option<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl PathReader {
@@ -250,6 +256,7 @@ impl PathReader {
             node: Vec::new(),
             names: Reader::default(),
             climber: AncestorWalk::default(),
+            resolved: None,
         }
     }
 
@@ -272,12 +279,23 @@ impl PathReader {
             Some(b"/") => self.offer_root(),
             Some(b"") | None => {}
             Some(path) => {
-                if let Some(node) = self.paths.resolve(path, self.version) {
+                let slash = path.iter().rposition(|byte| *byte == b'/');
+                if let Some((above, name)) = slash.map(|at| path.split_at(at))
+                    && let Some(node) = self.resolve_in(above, name.get(1..).unwrap_or_default())
+                {
                     write_row(&mut self.row, path, &node);
                     self.ready = true;
                 }
             }
         }
+    }
+
+    /// The node with a name in the branch at a path. Successive paths are often in one branch.
+    fn resolve_in(&mut self, above: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+        self.resolved.take_if(|(path, _)| path != above);
+        let resolve = || (above.to_vec(), self.paths.resolve(above, self.version));
+        let (_, branch) = self.resolved.get_or_insert_with(resolve);
+        self.paths.child(branch.clone()?, name, self.version)
     }
 
     /// Reads the rows of a node.

@@ -21,6 +21,13 @@ pub(super) struct Route {
     pub cols: Vec<Col>,
 }
 
+impl Route {
+    /// Whether the prefix has all columns.
+    pub fn is_whole_row(&self) -> bool {
+        self.prefix.len() == self.order.len()
+    }
+}
+
 /// A read of a stored or derived relation.
 #[derive(Clone)]
 pub(super) struct Lookup {

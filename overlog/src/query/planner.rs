@@ -1,7 +1,7 @@
 //! Orders the terms of a clause by estimated cost: a branch-and-bound search that starts with the greedy order.
 
 use super::access::{FILTER, Site, conditions};
-use super::clause::{Clause, Vars, can_run, is_ready};
+use super::clause::{Clause, Vars, atom_vars, can_run, is_ready};
 use super::context::{Context, with_stack};
 use super::plan::{Estimate, Op, Plan, Step};
 use crate::ir::{Arg, BinaryOp, Expr, HeadArg, Term, VarId};
@@ -14,6 +14,12 @@ use std::rc::Rc;
 const SEARCHED: u64 = 300;
 /// Candidate steps, with those of the views that a clause reads, after which all choices are greedy.
 const SEARCHED_IN_ALL: u64 = 3_000;
+/// The assumed share of a case's rows that pass an anti-join. Those in inlined rules remove exceptions.
+const NOT_EXCLUDED: f64 = 0.9;
+/// The same for a comparison with a constant. If more pass, scanning their table first costs little extra.
+const IN_RANGE: f64 = 0.05;
+/// The same for the conditions that start a subquery. Its cost would otherwise decide the order of all other terms.
+const PASSES_GUARD: f64 = 0.002;
 /// The most plans that a query remembers.
 const CACHED: usize = 4_096;
 
@@ -101,6 +107,12 @@ fn equation(term: &Term, bound: &Vars) -> Option<(VarId, Expr)> {
     }
 }
 
+fn is_range(test: &Expr) -> bool {
+    use BinaryOp::{Ge, Gt, Le, Lt};
+    matches!(test, Expr::Binary(Lt | Le | Gt | Ge, a, b)
+        if matches!((&**a, &**b), (Expr::Var(_), Expr::Const(_))))
+}
+
 impl Search<'_> {
     /// The cheapest complete plan that was found from a partial one.
     fn complete(&mut self, mut partial: Partial) -> Partial {
@@ -113,8 +125,8 @@ impl Search<'_> {
         } else {
             4
         };
-        let mut steps: Vec<_> = partial
-            .left
+        let mut steps: Vec<_> = self
+            .next_terms(&partial)
             .iter()
             .filter_map(|at| self.step(&partial, *at))
             .take(width)
@@ -146,6 +158,23 @@ impl Search<'_> {
             }
         }
         best.unwrap_or(partial)
+    }
+
+    /// The terms to try next. The estimate of a case falls with each of its many terms, and would make a cross product
+    /// look cheap, so one is tried only if nothing else can run.
+    fn next_terms(&self, partial: &Partial) -> Vec<usize> {
+        let is_joined = |at: &usize| match self.clause.body.get(*at) {
+            Some(Term::Atom(atom)) => {
+                atom_vars(atom).any(|var| partial.bound.contains(&var))
+                    || (self.context.existing(atom.rel)).is_some_and(|table| table.len() <= 1)
+            }
+            other => other.is_some_and(|term| can_run(term, &partial.bound)),
+        };
+        let left = partial.left.iter().copied();
+        match Vec::from_iter(left.filter(|at| self.clause.is_case && is_joined(at))) {
+            joined if joined.is_empty() => partial.left.clone(),
+            joined => joined,
+        }
     }
 
     fn local_step(&mut self, partial: &Partial) -> Option<Step> {
@@ -220,7 +249,12 @@ impl Search<'_> {
                 // The first match ends the read.
                 let estimate = Estimate {
                     cost: (all.cost - all.rows).max(calls),
-                    rows: calls * FILTER,
+                    rows: calls
+                        * if self.clause.is_case {
+                            NOT_EXCLUDED
+                        } else {
+                            FILTER
+                        },
                 };
                 (
                     Op::Read {
@@ -231,6 +265,9 @@ impl Search<'_> {
                 )
             }
             Term::Test(e @ Expr::Binary(BinaryOp::Ne, ..)) => (Op::Test(e.clone()), each(0.5, 0.9)),
+            Term::Test(e) if self.clause.is_case && is_range(e) => {
+                (Op::Test(e.clone()), each(0.5, IN_RANGE))
+            }
             Term::Test(e) => (Op::Test(e.clone()), each(0.5, FILTER)),
             Term::Assign(var, e) => (
                 Op::Assign(col(var)?, e.clone()),
@@ -263,13 +300,20 @@ impl Search<'_> {
                             .filter(|terms| at < *terms)
                             .map(|_| body.len()),
                         rule: Rc::clone(&self.clause.rule),
+                        is_case: false,
                     };
                     self.context
                         .plan(&Rc::new(nested), &outer.iter().copied().collect(), &[])
                 });
+                let is_guarded = matches!(plan.steps.first().map(|s| &s.op), Some(Op::Test(_)));
+                let share = if self.clause.is_case && is_guarded {
+                    PASSES_GUARD
+                } else {
+                    1.0
+                };
                 (
                     Op::Aggregate(col(var)?, Rc::clone(plan)),
-                    each(10.0 + plan.estimate.cost, 1.0),
+                    each(share * (10.0 + plan.estimate.cost), 1.0),
                 )
             }
         };

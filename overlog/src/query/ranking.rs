@@ -9,7 +9,7 @@ use super::plan::{Access, Op, PathKey, Plan};
 use super::statistics::sample;
 use crate::engine::slots::Values;
 use crate::eval::Slots;
-use crate::ir::{AggOp, Aggregate, BinaryOp, Expr, HeadArg, Term};
+use crate::ir::{AggOp, Aggregate, BinaryOp, Expr, HeadArg, Term, VarId};
 use crate::packed;
 use crate::plan::Col;
 use std::rc::Rc;
@@ -40,6 +40,20 @@ fn leading(key: &Expr) -> &Expr {
         Expr::List(items) => items.first().map_or(key, leading),
         _ => key,
     }
+}
+
+/// For `Var := Condition ? Constant : Other`, the variable `Other`, whose values make a good enough sample.
+fn usual_source(body: &[Term], var: VarId) -> VarId {
+    let other = body.iter().find_map(|term| match term {
+        Term::Assign(own, Expr::Cond(_, first, second)) if *own == var => {
+            match (&**first, &**second) {
+                (Expr::Const(_), Expr::Var(other)) => Some(*other),
+                _ => None,
+            }
+        }
+        _ => None,
+    });
+    other.unwrap_or(var)
 }
 
 /// If the head of a clause is a single ranking aggregate: its key, its number of values, and whether the greatest.
@@ -154,12 +168,15 @@ impl Context {
         greatest: bool,
     ) -> Option<Vec<Expr>> {
         let Expr::Var(var) = key else { return None };
+        let cases = self.cases(clause);
+        let clause = cases.first()?;
+        let var = &usual_source(&clause.body, *var);
         let stored = atoms(&clause.body)
             .filter_map(|atom| Some((self.existing(atom.rel)?, column_of(atom, *var)?)));
         let (table, column) = stored.min_by_key(|(table, _)| table.len())?;
         let plan = self.plan(clause, &Vars::new(), &[]);
         if plan.estimate.cost < WORTHWHILE
-            || (!greatest && plan.ascending() == Some(var.0 as usize))
+            || (!greatest && cases.len() == 1 && plan.ascending() == Some(var.0 as usize))
         {
             return None;
         }

@@ -92,6 +92,17 @@ impl Catalog {
         let clause = self
             .only_clause(atom.rel)
             .filter(|clause| self.is_distinct(clause))?;
+        self.substitution((atom, &clause), others, names, remaining)
+    }
+
+    /// The terms that match the rows of an atom that one clause of its view derives.
+    pub(super) fn substitution(
+        &self,
+        (atom, clause): (&Atom, &Clause),
+        others: &Vars,
+        names: &mut Vec<String>,
+        remaining: &mut usize,
+    ) -> Option<Vec<Term>> {
         let stored = joined(&clause.body);
         let mut renamed = BTreeMap::new();
         for (column, arg) in atom.args.iter().enumerate() {
@@ -103,7 +114,7 @@ impl Catalog {
             }
         }
         *remaining = remaining.checked_sub(size(&clause.body) + 2 * atom.args.len())?;
-        let mut copy = Clause::clone(&clause);
+        let mut copy = clause.clone();
         copy.visit_vars(&mut |v| {
             let name = clause.names.get(v.0 as usize).map_or("", String::as_str);
             *v = *renamed.entry(*v).or_insert_with(|| fresh(names, name));
@@ -254,6 +265,7 @@ impl Catalog {
             names: Rc::new(names.clone()),
             strict: None,
             rule: QUERY_RULE.into(),
+            is_case: false,
         };
         let mut group = Vars::new();
         clause.visit_vars(&mut |v| group.extend(outer.contains(v).then_some(*v)));
@@ -293,7 +305,7 @@ impl Catalog {
 }
 
 /// A placeholder that keeps the positions of the other terms.
-fn removed() -> Term {
+pub(super) fn removed() -> Term {
     Term::Test(constant(Value::Bool(true)))
 }
 

@@ -207,6 +207,13 @@ impl Runner {
                     .evaluate(context, e, &self.slots)
                     .map(|()| Entered::Decided(self.slots.store(col, &frame.value))),
                 Op::Unnest(list, _) => frame.open_list(context, list, &self.slots),
+                Op::Aggregate(col, nested)
+                    if let Some(value) = frame.guarded_result(context, nested, &self.slots) =>
+                {
+                    Ok(Entered::Decided(
+                        !value.is_empty() && self.slots.store(col, value),
+                    ))
+                }
                 Op::Aggregate(col, nested) => {
                     let result = frame.aggregate(context, nested, version, &self.slots).await;
                     result.map(|value| {
@@ -328,6 +335,9 @@ impl Frame {
             });
             return Entered::Decided(matched == Some(true));
         }
+        if table.arrangements.is_empty() && lookup.route.is_whole_row() {
+            return Entered::Decided(table.contains(&seek.prefix, version));
+        }
         let limit = |limit: &Limit| {
             let ((e, excluded), mut value) = (limit.as_ref()?, Vec::new());
             eval_into(e, slots, context.functions(), &mut value).ok()?;
@@ -397,6 +407,19 @@ impl Frame {
         }
     }
 
+    /// The value of a nested aggregate without matches, if that is known and a condition on outer variables is false.
+    fn guarded_result(&self, context: &Context, plan: &Plan, slots: &Values) -> Option<&[u8]> {
+        let (_, result) = self.nested.as_ref()?.unmatched.as_ref()?;
+        for step in &plan.steps {
+            let Op::Test(e) = &step.op else { break };
+            context.meter.charge(1);
+            if !test(e, slots, context.functions()).ok()? {
+                return Some(result);
+            }
+        }
+        None
+    }
+
     /// The value of a nested aggregate; empty if it has none.
     fn aggregate<'a>(
         &'a mut self,
@@ -464,9 +487,9 @@ impl Frame {
             Output::Groups(groups) => Some(&mut **groups),
             Output::Sink(_) => None,
         };
-        let scan = self
-            .scan
-            .get_or_insert_with(|| Box::new(Scan::new(plan, at, &lookup.route.cols)));
+        self.scan.take_if(|scan| scan.is_outdated(context));
+        let new = || Box::new(Scan::new(context, plan, at, &lookup.route.cols));
+        let scan = self.scan.get_or_insert_with(new);
         let mut consumed = Consumed::default();
         let next = scan.run(context, &mut self.reader, slots, groups, &mut consumed);
         if consumed.rows < SCAN_GAIN {

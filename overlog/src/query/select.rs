@@ -68,6 +68,7 @@ impl Context {
         if count == 0 {
             return Ok(());
         }
+        self.evaluate_first(clause).await?;
         if selection.order.is_empty() {
             let distinct = clause.is_grouped() || self.catalog.is_distinct(clause);
             let mut seen = Map::new(&self.meter);
@@ -93,8 +94,10 @@ impl Context {
                 best.add(&key, 1, count);
                 best.keys.len() >= count
             };
-            let (mut runner, _) = self.head_runner(&band, &[]);
-            let first = selection.first_key(clause).filter(|_| !clause.is_grouped());
+            let cases = self.cases(&band);
+            let (mut runner, _) = self.head_runner(cases.first().unwrap_or(&band), &[]);
+            let is_one_loop = !clause.is_grouped() && cases.len() == 1;
+            let first = selection.first_key(clause).filter(|_| is_one_loop);
             let Some(mut order) =
                 first.and_then(|(key, descending)| Presorted::new(&runner.plan, key, descending))
             else {

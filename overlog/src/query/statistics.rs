@@ -100,6 +100,13 @@ impl Statistics {
         column: usize,
         value: Option<&[u8]>,
     ) -> f64 {
+        // A small sample cannot tell a thousand values from a million.
+        let mut arrangements = table.arrangements.iter();
+        if value.is_none()
+            && let Some(by_column) = arrangements.find(|a| a.def.order.first() == Some(&column))
+        {
+            return self.fanout(by_column, 1) / table.len().max(1) as f64;
+        }
         let mut samples = self.samples.borrow_mut();
         let values = samples
             .entry((rel, column))

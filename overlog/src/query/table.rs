@@ -134,6 +134,8 @@ pub(super) struct Table {
     pending: RefCell<Option<Log>>,
     /// The difference between the two versions, once it is complete.
     changes: RefCell<Option<Rc<Log>>>,
+    /// A range of rows that the derived relation lacks, without its end. Most anti-joins test ascending rows.
+    gap: RefCell<Option<(Vec<u8>, Vec<u8>)>>,
 }
 
 impl Table {
@@ -145,6 +147,7 @@ impl Table {
             temporary: RefCell::default(),
             pending: RefCell::default(),
             changes: RefCell::default(),
+            gap: RefCell::default(),
         })
     }
 
@@ -169,6 +172,34 @@ impl Table {
             .map_or(0, |entry| entry.count)
     }
 
+    /// Whether a derived relation has a row.
+    #[inline]
+    pub fn contains(&self, row: &[u8], version: Version) -> bool {
+        let is_in_gap = (self.gap.borrow().as_ref()).is_some_and(|(start, end)| {
+            start.as_slice() <= row && (end.is_empty() || row < end.as_slice())
+        });
+        !is_in_gap && self.search(row, version)
+    }
+
+    fn search(&self, row: &[u8], version: Version) -> bool {
+        let rows = self.derived.rows.borrow();
+        let mut following = rows.range::<[u8], _>((Bound::Included(row), Bound::Unbounded));
+        self.meter.charge(2);
+        match following.next() {
+            Some((found, entry)) if **found == *row => match version {
+                Version::Old => entry.old,
+                Version::New => entry.count > 0,
+            },
+            next => {
+                let mut gap = self.gap.borrow_mut();
+                let (start, end) = gap.get_or_insert_default();
+                row.clone_into(start);
+                next.map_or(&[][..], |(next, _)| next).clone_into(end);
+                false
+            }
+        }
+    }
+
     /// Adds or retracts derivations of a row.
     pub fn add(&self, row: &[u8], diff: i64) {
         self.recount(row, |count| count + diff);
@@ -182,6 +213,7 @@ impl Table {
     fn recount(&self, row: &[u8], count: impl FnOnce(i64) -> i64) -> bool {
         let mut pending = self.pending.borrow_mut();
         let mut diff = 0;
+        self.gap.take();
         self.derived.update(row, |entry| {
             let count = count(entry.count);
             diff = i64::from(count > 0) - i64::from(entry.count > 0);

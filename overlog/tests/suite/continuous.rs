@@ -260,6 +260,21 @@ fn rows_enter_and_leave_time_windows() {
 }
 
 #[test]
+fn the_extreme_times_are_outside_any_window() {
+    let times = [i64::MIN, i64::MAX];
+    for (condition, expected) in [
+        ("T < now() - 30d", i64::MIN),
+        ("T <= now() + 30d", i64::MIN),
+        ("T > now() - 30d", i64::MAX),
+        ("now() + 30d <= T", i64::MAX),
+    ] {
+        let text = format!("? r(T) :- t(T), {condition};");
+        let (rows, report) = on_numbers(&text, &[&times], 1, u64::MAX).unwrap().remove(0);
+        assert_eq!((rows, report.errors.len()), (vec![expected], 0), "{text}");
+    }
+}
+
+#[test]
 fn other_uses_of_the_time_are_refused() {
     for (text, expected) in [
         ("? r(now() - X) :- t(X);", "can only be compared"),
@@ -311,4 +326,53 @@ fn a_cross_product_is_joined_in_parts_and_stops_at_its_budget() {
     )
     .unwrap();
     assert_eq!(found[0].1.stop, Some(Stop::Memory));
+}
+
+#[test]
+fn operators_that_multiply_rows_stop_near_the_budget() {
+    const BUDGET: u64 = 16 << 20;
+    for (rows, text) in [
+        (2000, "? r(A, B) :- t(A), t(B);"),
+        (20, "? r(A, B) :- t(A), B in range(0, 100000 + A);"),
+        (5, "? r(A, B, C) :- t(A), t(B), C in range(A, B + 100000);"),
+        (150, "? r(A, L) :- t(A), L := range(0, 100000 + A);"),
+    ] {
+        let found = on_numbers(text, &[&Vec::from_iter(0..rows)], 1, BUDGET).unwrap();
+        let Report { stop, bytes, .. } = &found[0].1;
+        assert_eq!(*stop, Some(Stop::Memory), "{text}");
+        assert!(*bytes < 2 * BUDGET, "{text}: {bytes}");
+    }
+}
+
+#[test]
+fn rows_that_wait_for_a_later_operator_are_not_lost() {
+    let text = "? r(count<*>) :- t(A), t(B), C in range(A, A + B), C % 7 == 0;";
+    let count = |n: i64| {
+        let pairs = (0..n).flat_map(|a| (0..n).map(move |b| a..a + b));
+        pairs.flatten().filter(|c| c % 7 == 0).count() as i64
+    };
+    let states = [150, 90].map(|n| Vec::from_iter(0..n));
+    for workers in [1, 2] {
+        let found = on_numbers(text, &[&states[0], &states[1]], workers, 32 << 20).unwrap();
+        assert_eq!([&found[0].0, &found[1].0], [&[count(150)], &[count(90)]]);
+    }
+}
+
+#[test]
+fn a_key_with_more_partners_than_fit_a_step_is_joined_completely() {
+    let text = "small(K, X) :- t(X), X < 0, K := -X % 2; large(K, X) :- t(X), X >= 0, K := X % 2;
+        ? r(sum<A * B>) :- small(K, A), large(K, B);";
+    let sum = |all: &[i64]| {
+        let (small, large) = all.split_at(all.partition_point(|x| *x < 0));
+        let pairs = small.iter().flat_map(|a| large.iter().map(move |b| (a, b)));
+        pairs
+            .filter(|(a, b)| -*a % 2 == *b % 2)
+            .map(|(a, b)| a * b)
+            .sum::<i64>()
+    };
+    let states = [-1, -5, -2].map(|first| Vec::from_iter(first..40_001));
+    let found = on_numbers(text, &states.each_ref().map(Vec::as_slice), 1, u64::MAX).unwrap();
+    for ((rows, _), state) in found.iter().zip(&states) {
+        assert_eq!(*rows, [sum(state)]);
+    }
 }

@@ -5,7 +5,7 @@ use super::streams::{LIMITS, Mirror, drain, select};
 use overlog::api::{Options, Time};
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
-use overlog::query::{Limits, Selection, Tree};
+use overlog::query::{Limits, Selection, Tree, ViewHint};
 use overlog::{Prepared, Row, Value, oracle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -249,6 +249,49 @@ fn queries_and_subscriptions_agree_with_the_oracle_while_a_tree_changes() {
         }
     }
     assert_eq!(answered, QUERIES.iter().collect());
+}
+
+#[test]
+fn long_scans_and_cases_agree_with_the_oracle() {
+    let helpers = "view seventh(I: int) lazy; seventh(I) :- inode(I, 3, _);
+        view sized(I: int, S: int) keys(I) lazy;
+        sized(I, S) :- inode(I, _, S), notin seventh(I); sized(I, -S) :- seventh(I), inode(I, _, S);";
+    let queries = [
+        "? r(U, count<*>, sum<S>) :- inode(_, U, S);",
+        "? r(count<I>, min<S>) :- inode(I, 2, S);",
+        "? r(D, count<N>) :- entry(D, N, _);",
+        "? r(U, sum<T>) :- inode(_, U, S), T := U == 1 ? 0 : S;",
+        "? r(D, sum<I>) :- dir(D), entry(D, _, I), notin seventh(I);",
+        "? r(count<I>, sum<S>) :- sized(I, S);",
+        "? r(least<5, [S, I]>) :- sized(I, S);",
+        "? r(max<I>) :- sized(I, S), S < 0;",
+        "? r(I, T) :- sized(I, S), S < -99000, sized(I, T);",
+    ];
+    for recent_rows in [1, 512] {
+        let mut fs = Fs::new(Model::with_files(1_500), recent_rows);
+        // Each round leaves another batch, with deletions in the older ones.
+        for round in [2, 3, 50] {
+            fs.change(|model| {
+                model.inodes.retain(|ino, _| ino % (round * 5) != 1);
+                model.inodes.insert(10_000 + round, (round % 7, round));
+            });
+            for text in queries {
+                let mut query = fs.prepare(&format!("{helpers} {text}"));
+                let expected = fs.oracle(&query);
+                assert!(!expected.is_empty(), "{text}");
+                let hints = [
+                    ("sized", ViewHint::Cases),
+                    ("seventh", ViewHint::EvaluatedFirst),
+                ];
+                for (name, hint) in hints {
+                    let view = query.program.find(name).unwrap();
+                    hint.apply(Arc::make_mut(&mut query.program), view);
+                    let found = select(&mut fs.node, &query, &Selection::default());
+                    assert_eq!(found.unwrap(), expected, "{text}, {hint:?}");
+                }
+            }
+        }
+    }
 }
 
 #[test]

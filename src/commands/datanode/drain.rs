@@ -4,10 +4,11 @@ use crate::admin::progress::follow;
 use crate::admin::queries::status_rows;
 use crate::admin::{detached, jobs, partitions};
 use crate::connection::with_session;
+use crate::errors::Tally;
 use crate::options::ClusterOptions;
 use crate::options::parse::duration_ns;
 use crate::{host, output};
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use boomfs_client::{Client, NodeId, Op};
 
 /// The subcommands that take a DataNode out of service and return it.
@@ -43,8 +44,11 @@ pub enum Command {
 #[derive(clap::Args, Debug)]
 pub struct Target {
     /// DataNode ID, as shown by `boomfs status`
-    #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
-    node: u64,
+    #[arg(value_name = "NODE", required_unless_present = "host", value_parser = clap::value_parser!(u64).range(1..))]
+    node: Option<u64>,
+    /// All DataNodes of this host instead
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    host: Option<String>,
     /// Print one JSON object per report
     #[arg(long)]
     json: bool,
@@ -56,32 +60,55 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     let (Command::Drain { target, .. }
     | Command::Maintenance { target, .. }
     | Command::Resume { target }) = &command;
-    let node = NodeId(target.node);
     with_session(&target.cluster, "datanode", async |client| {
-        let (op, background) = match command {
-            Command::Drain { background, .. } => (Op::DrainDataNode { node }, background),
-            Command::Maintenance {
-                duration_ns,
-                background,
-                ..
-            } => (Op::MaintainDataNode { node, duration_ns }, background),
-            Command::Resume { .. } => return resume(client, target).await,
-        };
-        client.command(&host::caller()?, op).await?;
-        let done = format!("DataNode {node} was taken out of service");
-        partitions::await_copies(client, target.cluster.timeout, &done).await?;
-        wait(client, target, background).await
+        let nodes = nodes(client, target).await?;
+        // All are marked first, so that no replica moves from one of them to another.
+        for &node in &nodes {
+            let op = match command {
+                Command::Drain { .. } => Op::DrainDataNode { node },
+                Command::Maintenance { duration_ns, .. } => {
+                    Op::MaintainDataNode { node, duration_ns }
+                }
+                Command::Resume { .. } => Op::ResumeDataNode { node },
+            };
+            client.command(&host::caller()?, op).await?;
+        }
+        let mut tally = Tally::default();
+        for node in nodes {
+            let (Command::Drain { background, .. } | Command::Maintenance { background, .. }) =
+                command
+            else {
+                print_resumed(node, target.json)?;
+                continue;
+            };
+            let done = format!("DataNode {node} was taken out of service");
+            partitions::await_copies(client, target.cluster.timeout, &done).await?;
+            tally.take(wait(client, node.0, target.json, background).await);
+        }
+        tally.end()
     })
     .await
 }
 
-async fn resume(client: &Client, target: &Target) -> anyhow::Result<()> {
-    let node = NodeId(target.node);
-    client
-        .command(&host::caller()?, Op::ResumeDataNode { node })
-        .await?;
-    match target.json {
-        true => output::json(&serde_json::json!({"node": target.node, "state": "in_service"})),
+async fn nodes(client: &Client, target: &Target) -> anyhow::Result<Vec<NodeId>> {
+    let Some(host) = &target.host else {
+        return Ok(target.node.into_iter().map(NodeId).collect());
+    };
+    let all = client.status().await?.nodes.into_iter();
+    let nodes = Vec::from_iter(
+        all.filter(|node| node.site.host == *host)
+            .map(|node| node.node),
+    );
+    ensure!(
+        !nodes.is_empty(),
+        "no DataNode has the host {host:?}; `boomfs status` lists the hosts"
+    );
+    Ok(nodes)
+}
+
+fn print_resumed(node: NodeId, json: bool) -> anyhow::Result<()> {
+    match json {
+        true => output::json(&serde_json::json!({"node": node.0, "state": "in_service"})),
         false => output::line(&format!("DataNode {node}: in service")),
     }
 }
@@ -105,8 +132,7 @@ async fn has_open_restore(client: &Client) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Result<()> {
-    let node = target.node;
+async fn wait(client: &Client, node: u64, json: bool, background: bool) -> anyhow::Result<()> {
     let poll = async || {
         let found = jobs::drains(&Vec::from_iter(&partitions(client).await?))
             .await?
@@ -116,10 +142,7 @@ async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Res
             format!("DataNode {node} was resumed or removed, or its maintenance has ended")
         })
     };
-    let last = follow(target.json, poll, |now| {
-        background || now.state != "copying"
-    })
-    .await?;
+    let last = follow(json, poll, |now| background || now.state != "copying").await?;
     let mode = &last.mode;
     match last.state.as_str() {
         "blocked" if mode == "drain" && has_open_restore(client).await? => bail!(
@@ -129,7 +152,7 @@ async fn wait(client: &Client, target: &Target, background: bool) -> anyhow::Res
         ),
         "blocked" => bail!(
             "the {mode} of DataNode {node} is blocked: {} replica(s) have nowhere to go, because every other DataNode \
-             in service is full or already has the block; it continues when you add a DataNode, free space or lower \
+             in service is full or already has the block, or its host has too many parts of the stripe; it continues when you add a DataNode, free space or lower \
              the replication, and `boomfs datanode resume {node}` cancels it{}",
             last.stuck,
             last.trash_cause(&Vec::from_iter(&partitions(client).await?))

@@ -49,6 +49,7 @@ pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Stdout> {
         .open_read(attr.ino)
         .await
         .with_context(|| path.to_string())?;
+    tree.client.note_read(attr.ino, None);
     let mut offset = 0;
     loop {
         let bytes = reader

@@ -145,6 +145,7 @@ async fn get_leaf(ctx: &CopyCtx, attr: &Attr, to: &Path) -> anyhow::Result<()> {
 async fn get_file(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
     ctx.bar.inc_length(attr.size);
     let reader = ctx.tree.client.open_read(attr.ino).await?;
+    ctx.tree.client.note_read(attr.ino, None);
     let file = ctx.io.open(temp, Open::create_new()).await?;
     let mut offset = 0;
     loop {

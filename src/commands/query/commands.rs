@@ -2,20 +2,22 @@
 
 use super::execute::{self, Options, Quit, fetch, print, print_lines};
 use super::session::Session;
+use crate::admin::queries::optional_rows;
 use crate::log::note;
 use crate::options::parse::sort_key;
 use crate::output;
 use anyhow::{Context, anyhow, bail};
 use boomfs_cli_support::layout::Format;
 use boomfs_client::QueryMode;
+use boomfs_observer::Definitions;
 use boomfs_wire::text::literal;
 use clap::ValueEnum;
 
 /// The text of `\?`. Completion takes the command names from it.
-pub const HELP: &str = r"A query starts with ? and ends with ; for example: ? file(Path, _, Size), Size > 1MB;
+pub const HELP: &str = r"A query starts with ? and ends with ; for example: ? entry(Path, Size: Size), Size > 1MB;
 A rule or fact without ? defines a helper for later queries. Tab completes names. Ctrl-C cancels.
 
-\d                 list the stable relations
+\d                 list the stable relations and the materialized views
 \d NAME            describe a relation
 \dt [PATTERN]      list tables
 \dv [PATTERN]      list views
@@ -134,13 +136,47 @@ impl Session<'_> {
     }
 
     async fn list(&self, condition: &str, pattern: &str) -> anyhow::Result<()> {
-        let all =
-            "? r(Name, Kind, Description) :- sys_relation(Name, Kind, _, Stable, Description)";
-        self.show(&format!("{all}, {condition}, {}", named(pattern)))
+        let mut query = "listed(Name, Kind, Stable, Description) :- sys_relation(Name, Kind, _, Stable, Description);"
+            .to_owned();
+        for name in self.view_names().await? {
+            let name = literal(name.as_bytes());
+            query += &format!("listed({name}, 'view', true, 'Materialized view.');");
+        }
+        query += "? r(Name, Kind, Description) :- listed(Name, Kind, Stable, Description)";
+        self.show(&format!("{query}, {condition}, {}", named(pattern)))
             .await
     }
 
+    async fn view_names(&self) -> anyhow::Result<Vec<String>> {
+        let root = execute::any_partition(self.client).await?;
+        let rows: Vec<(String,)> =
+            optional_rows(&root, "? r(Name) :- materialized_view(Name);").await?;
+        Ok(rows.into_iter().map(|(name,)| name).collect())
+    }
+
+    async fn describe_view(&self, name: &str) -> anyhow::Result<()> {
+        let views = Definitions::read(&execute::any_partition(self.client).await?, "").await?;
+        let (text, columns) = views
+            .describe(name)
+            .with_context(|| format!("the view {name} has been dropped"))?;
+        let columns = columns.map_err(|why| anyhow!("the view {name} has failed: {why}"))?;
+        let row = |(at, (column, ty))| format!("[{at}, '{column}', '{ty}']");
+        let rows = Vec::from_iter(columns.into_iter().enumerate().map(row)).join(", ");
+        let query = format!(
+            "? r(Position, Column, Type, Key: false, Description: '') :- [Position, Column, Type] in [{rows}]"
+        );
+        if self.options.format != Format::Table {
+            return self.show(&query).await;
+        }
+        print_lines(&[format!("materialized view {name}")]).await?;
+        self.show(&query).await?;
+        print_lines(&Vec::from_iter(text.lines().map(str::to_owned))).await
+    }
+
     async fn describe(&self, relation: &str) -> anyhow::Result<()> {
+        if self.view_names().await?.iter().any(|name| name == relation) {
+            return self.describe_view(relation).await;
+        }
         let name = literal(relation.as_bytes());
         let found = fetch(self.client, &format!("? sys_relation({name})"))
             .await?

@@ -9,10 +9,7 @@ use boomfs_cli_support::layout::{Format, Layout};
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest};
 use boomfs_observer::shipped::VIEWS;
 use boomfs_query::{Pages, Scope};
-use std::os::fd::AsFd;
 use std::sync::Arc;
-use tokio::io::Interest;
-use tokio::net::unix::pipe::Sender;
 
 /// A result within both bounds is sorted and aligned as a whole. A larger one is streamed.
 const BUFFERED_ROWS: usize = 100_000;
@@ -33,6 +30,8 @@ pub struct Options {
     pub mode: QueryMode,
     pub format: Format,
     pub human: bool,
+    /// Print one raw value per row, whatever the format.
+    pub print0: bool,
     pub order: Vec<(String, bool)>,
     pub limit: Option<u64>,
     pub scope: Scope,
@@ -53,8 +52,9 @@ pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Resu
     match (options.mode, options.format) {
         (QueryMode::Watch | QueryMode::Changes, _) => tokio::select! {
             outcome = print_changes(stream, options) => outcome,
-            () = reader_gone() => Err(Quit.into()),
+            () = output::reader_gone() => Err(Quit.into()),
         },
+        (QueryMode::Rows, _) if options.print0 => print_raw(stream).await,
         (QueryMode::Explain, Format::Table) => print_lines(&collect(stream).await?.concat()).await,
         (_, Format::Table) if proves => print_lines(&proof::tree(&collect(stream).await?)?).await,
         _ => print_rows(stream, options).await,
@@ -166,30 +166,41 @@ async fn print_rows(mut stream: Pages, options: &Options) -> anyhow::Result<()> 
     print(&layout.footer(count, options.limit)).await
 }
 
+async fn print_raw(mut stream: Pages) -> anyhow::Result<()> {
+    while let Some(page) = next(&mut stream).await? {
+        let path = page.columns.iter().position(|name| name == "Path");
+        let Some(at) = path.or((page.columns.len() == 1).then_some(0)) else {
+            anyhow::bail!(
+                "--print0 needs a result with one column or with a column Path, but its columns are {}",
+                output::plain(&page.columns.join(", "))
+            );
+        };
+        let mut out = Vec::new();
+        for row in &page.added {
+            let text = cells(row)?
+                .get(at)
+                .filter(|cell| cell.is_string())
+                .map(|cell| cell.text());
+            match text.map(|text| boomfs_client::unescape(&text)) {
+                Some(bytes) if !bytes.contains(&0) => out.extend(bytes.into_iter().chain([0])),
+                _ => anyhow::bail!(
+                    "--print0 needs strings without NUL, but the result has the row {}",
+                    output::plain(row)
+                ),
+            }
+        }
+        anyhow::ensure!(output::to_reader(&out)?, Quit);
+    }
+    Ok(())
+}
+
 async fn print_changes(mut stream: Pages, options: &Options) -> anyhow::Result<()> {
     let mut layout = None;
     while let Some(page) = next(&mut stream).await? {
         let first = layout.is_none();
-        if page.restarted && !first && options.mode == QueryMode::Changes {
-            note!(
-                "boomfs: the subscription resumed on a new connection; changes in between may be missing"
-            );
-        }
         let layout =
             layout.get_or_insert_with(|| Layout::new(options.format, options.human, &page.columns));
         print(&layout.changes(&page, first)?).await?;
     }
     Ok(())
-}
-
-/// Completes when stdout is a pipe whose reader has exited, which an idle subscription would not notice otherwise.
-async fn reader_gone() {
-    // The checked constructor would make stdout nonblocking. Nothing is written through this handle.
-    let duplicate = std::io::stdout().as_fd().try_clone_to_owned();
-    if let Ok(stdout) = duplicate.and_then(Sender::from_owned_fd_unchecked)
-        && stdout.ready(Interest::ERROR).await.is_ok()
-    {
-        return;
-    }
-    std::future::pending().await
 }

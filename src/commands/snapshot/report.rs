@@ -1,10 +1,9 @@
 //! `boomfs snapshot list` and `diff`.
 
 use crate::admin::queries::{collect, rows_in_scope};
-use crate::admin::snapshots::find;
+use crate::admin::snapshots::{directory, find};
 use crate::options::RemotePath;
-use crate::{errors, host, output};
-use anyhow::Context;
+use crate::{errors, output};
 use boomfs_client::{Client, QueryRequest};
 use serde_json::json;
 use std::ffi::OsString;
@@ -27,6 +26,9 @@ pub struct DiffArgs {
     from: OsString,
     /// Name of the newer snapshot [default: the present]
     to: Option<OsString>,
+    /// Show the old and the new size of each entry
+    #[arg(long)]
+    sizes: bool,
     /// Print one JSON object per difference
     #[arg(long)]
     json: bool,
@@ -35,8 +37,7 @@ pub struct DiffArgs {
 pub async fn list(client: &Client, args: &ListArgs) -> anyhow::Result<()> {
     let mut filter = String::new();
     if let Some(dir) = &args.dir {
-        let found = client.lookup(&host::caller()?, &dir.at(), true).await;
-        filter = format!(", Dir == {}", found.with_context(|| dir.to_string())?.ino);
+        filter = format!(", Dir == {}", directory(client, dir).await?.1);
     }
     let query = format!(
         "? r(Path, Id, Name, Created, Schedule, Bytes) :- snapshot(Id, Dir, Name, Created, Schedule), \
@@ -89,21 +90,36 @@ pub async fn diff(client: &Client, args: &DiffArgs) -> anyhow::Result<()> {
     if from > to {
         return Err(errors::usage("give the older snapshot first"));
     }
-    let query =
-        format!("compare_snapshots({from}, {to}); ? snapshot_diff(Change, Path, NewPath, Kind);");
+    let rows = match args.sizes {
+        true => "snapshot_change(Change, Path, NewPath, Kind, Old, New)",
+        false => "snapshot_diff(Change, Path, NewPath, Kind), Old := 0, New := 0",
+    };
+    let query = format!(
+        "compare_snapshots({from}, {to}); ? r(Change, Path, NewPath, Kind, Old, New) :- {rows};"
+    );
     let request = QueryRequest {
         order: vec![("Path".to_owned(), false), ("Change".to_owned(), false)],
         ..QueryRequest::new(&query)
     };
-    let rows: Vec<(String, String, String, String)> = collect(&partition, request).await?;
-    rows.iter().try_for_each(|(change, path, new, kind)| {
-        let new = (!new.is_empty()).then_some(new);
-        if args.json {
-            return output::json(
-                &json!({"change": change, "path": path, "new_path": new, "kind": kind}),
-            );
-        }
-        let new = new.map(|new| format!(" -> {new}")).unwrap_or_default();
-        output::line(&output::plain(&format!("{change:<8} {path}{new}")))
-    })
+    let rows: Vec<(String, String, String, String, i64, i64)> =
+        collect(&partition, request).await?;
+    rows.iter()
+        .try_for_each(|(change, path, new, kind, old_size, new_size)| {
+            let new = (!new.is_empty()).then_some(new);
+            if args.json {
+                let mut object =
+                    json!({"change": change, "path": path, "new_path": new, "kind": kind});
+                if let Some(object) = object.as_object_mut().filter(|_| args.sizes) {
+                    object.insert("old_size".to_owned(), json!(old_size));
+                    object.insert("new_size".to_owned(), json!(new_size));
+                }
+                return output::json(&object);
+            }
+            let new = new.map(|new| format!(" -> {new}")).unwrap_or_default();
+            let sizes = args
+                .sizes
+                .then(|| format!("{old_size:>12} {new_size:>12} "));
+            let sizes = sizes.unwrap_or_default();
+            output::line(&output::plain(&format!("{change:<8} {sizes}{path}{new}")))
+        })
 }

@@ -163,6 +163,10 @@ pub enum Answer {
     Reclaimed(Reclaimed),
     /// A set of directories.
     Directories(Vec<Ino>),
+    /// The result of [`ReadOp::Changes`](super::ReadOp::Changes).
+    Changes(Box<super::ChangePage>),
+    /// The result of [`ReadOp::ReportReads`](super::ReadOp::ReportReads): how many of the reads were new.
+    Unrecorded(u64),
 }
 
 /// What a reclaimed session has missed, and lost to other clients.

@@ -776,6 +776,33 @@ pub enum Op {
         /// The name, inode and data version of each part.
         parts: Vec<(Name, Ino, u64)>,
     },
+    /// Starts, stops or configures the change log. Answer: [`Answer::Done`].
+    SetChangeLog {
+        /// Whether changes are recorded. Stopping deletes the records.
+        enabled: bool,
+        /// How long a record is kept.
+        keep_ns: u64,
+        /// The size of the records that each NameNode keeps.
+        max_bytes: u64,
+    },
+    /// Like [`Op::SetPolicy`], for a policy that moves files to the trash. Answer: [`Answer::Done`].
+    SetExpiryPolicy {
+        /// Its name.
+        name: String,
+        /// Overlog rules that define `expire(Path)`.
+        text: String,
+        /// The most files in one run.
+        max_files: u64,
+        /// The time between runs.
+        interval_ns: u64,
+    },
+    /// Chooses how a file, or all that is below a directory, is stored. Answer: [`Answer::Done`].
+    SetErasureCode {
+        /// The file or directory.
+        ino: Ino,
+        /// The code, which may stand for replicas, or `None` to inherit it.
+        code: Option<super::ErasureCode>,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

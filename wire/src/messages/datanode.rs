@@ -186,6 +186,21 @@ pub enum ToDataNode {
         /// The access token for reading the source block.
         grant: Option<BlockToken>,
     },
+    /// Like [`ToDataNode::Read`], after [`FromDataNode::Coded`]. A DataNode that lacks the part at the offset decodes it.
+    ReadCoded {
+        /// Must match the DataNode's cluster.
+        cluster: ClusterId,
+        /// The block.
+        block: BlockId,
+        /// The generation; a stripe of a lower one is refused as stale.
+        generation: Generation,
+        /// Start, bytes.
+        offset: u64,
+        /// Length, bytes; at most [`MAX_READ`].
+        length: u64,
+        /// The access token for reading the block.
+        grant: Option<BlockToken>,
+    },
 }
 
 impl ToDataNode {
@@ -331,6 +346,14 @@ pub enum FromDataNode {
     Progress,
     /// The answer to a probe, with zeros as its body.
     Probed,
+    /// Answers a read of an erasure-coded block whose data is on another DataNode. Sent only after
+    /// [`ToDataNode::REPORT_PROGRESS`]; for earlier clients, the DataNode fetches the data.
+    Coded {
+        /// The bytes of the block in each data part.
+        part_bytes: u64,
+        /// The DataNodes of each data part.
+        holders: Vec<Vec<NodeId>>,
+    },
 }
 
 impl Message for ToDataNode {

@@ -1,8 +1,9 @@
 //! The NameNode protocol.
 
 use super::{
-    Answer, BlockPosition, BlockToken, BlockTokenKeys, Caller, Failure, NodeAddr, Op,
-    PartitionAddresses, QueryPage, QueryRequest, ReadOp, ReplicaInfo, Site,
+    Answer, BlockPosition, BlockToken, BlockTokenKeys, Caller, CodingState, CodingTask, Failure,
+    LocatedStripe, NodeAddr, Op, PartitionAddresses, QueryPage, QueryRequest, ReadOp, ReplicaInfo,
+    Site, Stripe,
 };
 use crate::blob::Blob;
 use crate::frame::Message;
@@ -312,6 +313,39 @@ pub enum ToNameNode {
         /// The query starts once this log slot is applied, and fails with EAGAIN if that takes long.
         slot: u64,
     },
+    /// From another NameNode: asks for the first file of the change log that has any of these slots.
+    FetchChanges {
+        /// The first slot.
+        first: u64,
+        /// The last slot.
+        last: u64,
+    },
+    /// The labels of a DataNode that has any, sent after each `Welcome`.
+    Labels {
+        /// Its storage class.
+        class: Option<String>,
+        /// Stripes treat it as a host of its own, as in a cluster for tests.
+        is_own_host: bool,
+    },
+    /// A DataNode asks where the parts of a block are. Answered by [`FromNameNode::Stripe`].
+    LocateStripe {
+        /// The block.
+        block: BlockId,
+    },
+    /// The progress of an [`Order::Code`].
+    Coding {
+        /// The ID of the order.
+        id: BlockId,
+        /// Its task.
+        task: CodingTask,
+        /// How far it is.
+        state: CodingState,
+    },
+    /// Some of the stripes of which a DataNode has parts, after [`Order::ReportPositions`].
+    Stripes {
+        /// The stripes, as their labels describe them.
+        stripes: Vec<Stripe>,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -555,6 +589,18 @@ pub enum FromNameNode {
         /// The leader's last applied log slot.
         slot: u64,
     },
+    /// The next part of the reply to [`ToNameNode::FetchChanges`].
+    Changes {
+        /// Bytes of the file; empty at its end.
+        bytes: Blob,
+    },
+    /// The answer to [`ToNameNode::LocateStripe`].
+    Stripe {
+        /// The block.
+        block: BlockId,
+        /// `None` unless the block is coded and the DataNode has one of its parts.
+        located: Option<LocatedStripe>,
+    },
 }
 
 /// An order from the leader to a DataNode. Orders are idempotent.
@@ -593,8 +639,17 @@ pub enum Order {
         /// The blocks.
         positions: Vec<BlockPosition>,
     },
-    /// Send [`ToNameNode::Positions`].
+    /// Send [`ToNameNode::Positions`] and [`ToNameNode::Stripes`].
     ReportPositions,
+    /// Work on a stripe, and report the progress with [`ToNameNode::Coding`].
+    Code {
+        /// The part to rebuild, the block to decode, or else the first part.
+        id: BlockId,
+        /// What to do.
+        task: CodingTask,
+        /// The stripe. For encoding, the locations are those to write to.
+        located: LocatedStripe,
+    },
 }
 
 impl Message for ToNameNode {

@@ -220,4 +220,20 @@ pub enum ReadOp {
     Impairments,
     /// The partition's directories with [`Op::AllowSnapshots`]. Answer: [`Answer::Directories`].
     SnapshottableDirs,
+    /// Reads the change log. Answer: [`Answer::Changes`].
+    Changes {
+        /// Where to start.
+        from: super::ChangePosition,
+        /// Fails with ESTALE if any record of the log has expired.
+        needs_all: bool,
+        /// The records to return.
+        filter: super::ChangeFilter,
+    },
+    /// Names files that were read. The new reads are logged after the reply. Answer: [`Answer::Unrecorded`].
+    ReportReads {
+        /// At most 256 files, each with the time of its read.
+        reads: Vec<(Ino, i64)>,
+        /// Also updates their `atime`, as `relatime` does.
+        sets_atime: bool,
+    },
 }

@@ -118,4 +118,88 @@ pub fn messages(book: &mut Book) {
             grant: None,
         },
     );
+    stripes(book);
+}
+
+fn stripes(book: &mut Book) {
+    use boomfs_wire::{
+        CodingState, CodingTask, ErasureCode, FromDataNode, FromNameNode, LocatedStripe, NodeId,
+        Order, Stripe, ToNameNode,
+    };
+    let (block, generation, id) = (BlockId(12), Generation(2), BlockId(20));
+    let (code, task) = (ErasureCode { data: 6, parity: 3 }, CodingTask::Rebuild);
+    let stripe = Stripe {
+        block,
+        generation,
+        length: 100,
+        code,
+        first: id,
+        digest: 5,
+    };
+    let located = LocatedStripe {
+        stripe,
+        parts: Vec::new(),
+    };
+    book.op(
+        "set_erasure_code",
+        Op::SetErasureCode {
+            ino: Ino(9),
+            code: Some(code),
+        },
+    );
+    book.add(
+        "labels",
+        &ToNameNode::Labels {
+            class: Some("ssd".into()),
+            is_own_host: true,
+        },
+    );
+    book.add("locate_stripe", &ToNameNode::LocateStripe { block });
+    book.add(
+        "coding",
+        &ToNameNode::Coding {
+            id,
+            task,
+            state: CodingState::Done { digest: 5 },
+        },
+    );
+    book.add(
+        "stripes",
+        &ToNameNode::Stripes {
+            stripes: vec![stripe],
+        },
+    );
+    book.add(
+        "stripe",
+        &FromNameNode::Stripe {
+            block,
+            located: Some(located.clone()),
+        },
+    );
+    book.add(
+        "order_code",
+        &FromNameNode::Order {
+            ballot: 3,
+            order: Order::Code { id, task, located },
+        },
+    );
+    let cluster = boomfs_wire::ClusterId(1);
+    book.add(
+        "read_coded",
+        &ToDataNode::ReadCoded {
+            cluster,
+            block,
+            generation,
+            offset: 4,
+            length: 5,
+            grant: None,
+        },
+    );
+    book.add(
+        "coded",
+        &FromDataNode::Coded {
+            part_bytes: 65536,
+            holders: vec![vec![NodeId(3)], Vec::new()],
+        },
+    );
 }

@@ -125,7 +125,11 @@ impl Writer {
 
     async fn read_original(&self, at: &LocatedBlock, range: Range<u64>) -> Result<Bytes, Failed> {
         let mut failed = Failed::new();
-        for node in &at.nodes {
+        let mut nodes = Vec::from_iter(&at.nodes);
+        if let Some(part) = self.pool.part_at(at, range.start) {
+            nodes.sort_by_key(|node| !part.holders.contains(&node.node));
+        }
+        for node in nodes {
             match read_replica(&self.pool, node, at, range.clone(), limits::READ_DEADLINE).await {
                 Ok((bytes, length)) if length >= range.end => return Ok(bytes),
                 Ok(_) => {}

@@ -8,7 +8,7 @@ use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
 };
 use crate::store::sparse::is_zero;
-use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, Seek};
+use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, PART_GENERATION, Seek};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -297,6 +297,9 @@ impl Replica {
     /// Verifies a batch of chunks, bypassing the page cache. Marks the replica bad on a mismatch.
     pub async fn verify_from(&self, first: u32) -> Res<Verified> {
         const STEP: u32 = 256;
+        if first == 0 && self.generation() == PART_GENERATION {
+            self.label().await?;
+        }
         let _shared = self.gate.read().await;
         let length = {
             let m = lock(&self.meta);

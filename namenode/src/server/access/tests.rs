@@ -103,7 +103,7 @@ fn each_operation_needs_its_privilege() {
             "ok ok ok ok EROFS",
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
              AddBlock CopyBlock ReserveGeneration RenewGeneration CommitGeneration Commit CommitSparse Punch \
-             SetReplication UnshareBlock ReplaceBlock CloneBlocks HoldSnapshot CloneInode CloneUnnamed \
+             SetReplication SetErasureCode UnshareBlock ReplaceBlock CloneBlocks HoldSnapshot CloneInode CloneUnnamed \
              AttachDirectory RestoreInode",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),

@@ -1,6 +1,6 @@
 //! Selects the input of one run: timers, Paxos messages, and the client and DataNode requests that can proceed.
 
-use super::{Engine, Feed, Leadership};
+use super::{Engine, Feed};
 use crate::codec::{errno, input, steps};
 use crate::metrics::Metrics;
 use crate::mutant::{Mutant, is_active};
@@ -56,7 +56,7 @@ impl Engine {
                 false => feed.inputs.push((rel, row)),
             }
         }
-        let (before, mut uses_lease) = (feed.inputs.len(), false);
+        let before = feed.inputs.len();
         // Take half of the backlog, so that clients process those replies while the other half runs. Taking all would
         // make clients and engine idle in turn. Commands without a waiting caller are cheaper in large batches.
         let share = self.backlog.len().div_ceil(2);
@@ -88,7 +88,6 @@ impl Engine {
             if enough {
                 break;
             }
-            uses_lease |= self.needs_leadership(&queued.payload);
             feed.bytes += queued.payload.size();
             // Each replica of an incremental report changes several views, unlike most of those in a full one.
             feed.steps += queued.payload.steps() * if is_report(&queued.payload) { 10 } else { 1 };
@@ -100,8 +99,7 @@ impl Engine {
             let starts = audit.base_inodes(&feed.commands);
             audit.resolve_paths(&feed.commands, self.rules.paths(&starts));
         }
-        feed.inputs
-            .extend(self.request_confirmation(uses_lease, time));
+        feed.inputs.extend(self.request_confirmation(time));
         if !feed.inputs.is_empty() {
             feed.inputs.append(&mut self.unhurried);
         }
@@ -156,24 +154,14 @@ impl Engine {
         }
     }
 
-    /// Requests confirmation of leadership if the head of the backlog needs it, or if this run uses the last third of
-    /// the read lease. One request covers all waiting reads. If it is lost, the next heartbeat serves instead.
-    fn request_confirmation(&mut self, uses_lease: bool, time: Time) -> Option<(RelId, Row)> {
-        let Leadership {
-            until_ns,
-            confirmed_ns,
-            asked_ns,
-            ..
-        } = self.leadership;
-        if self.leadership.ballot.is_none() || asked_ns > confirmed_ns {
-            return None;
-        }
-        let is_ending = self.context.config.reads == Reads::Lease
-            && 3 * (until_ns - time.mono_ns) < until_ns - confirmed_ns;
-        let is_waiting = |first: &Queued| {
-            self.needs_leadership(&first.payload) && !self.is_confirmed_for(first, time)
-        };
-        let wanted = uses_lease && is_ending || self.backlog.front().is_some_and(is_waiting);
+    /// Requests confirmation of leadership if the head of the backlog needs it. One request covers all waiting reads.
+    /// If it is lost, the next heartbeat serves instead.
+    fn request_confirmation(&mut self, time: Time) -> Option<(RelId, Row)> {
+        let first = self.backlog.front()?;
+        let wanted = self.leadership.ballot.is_some()
+            && self.leadership.asked_ns <= self.leadership.confirmed_ns
+            && self.needs_leadership(&first.payload)
+            && !self.is_confirmed_for(first, time);
         wanted.then(|| {
             self.leadership.asked_ns = time.mono_ns;
             (

@@ -174,7 +174,10 @@ impl Job {
             Ok,
         )?;
         if matches!(self.stage, Stage::New) {
-            self.delivery.warn(crate::queries::warnings(&query));
+            let mut warnings =
+                crate::queries::warnings(&query, self.request.mode.is_subscription());
+            warnings.extend(crate::queries::trash_warning(&mut rules.node, &query));
+            self.delivery.warn(warnings);
         }
         if let (Stage::New, Some((events, number)), true) = (&self.stage, flush, self.request.flush)
         {
@@ -184,7 +187,7 @@ impl Job {
         }
         let (mut stream, columns) = start::start(&mut rules.node, &query, &self.request, limits)?;
         let mut offer = self.offer.take();
-        offer.take_if(|_| !reads_only_replicated_state(&self.request.text, &query));
+        offer.take_if(|_| !reads_only_replicated_state(&query));
         if offer.is_some() && self.finishes_trial(&mut rules.node, &mut stream, io)? {
             offer = None;
         }

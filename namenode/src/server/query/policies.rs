@@ -1,4 +1,4 @@
-//! Evaluates replication policies when the rules ask for it (`rules/blocks/policies.olg`).
+//! Evaluates policies when the rules ask for it (`rules/blocks/policies.olg`).
 //!
 //! **Invariant:** a policy runs as a query on a snapshot. It cannot change state, request a flush or fail a run.
 
@@ -6,7 +6,7 @@ use super::budget::{Budget, Usage};
 use super::share::{MS, Share};
 use super::start;
 use crate::codec::event;
-use crate::policy::Policy;
+use crate::policy::{ExpiryPolicy, Policy};
 use crate::server::node::Rules;
 use boomfs_io::Io;
 use overlog::ir::{Program, RelId};
@@ -18,6 +18,8 @@ use std::collections::VecDeque;
 const MAX_CHANGES: u64 = 65_536;
 /// A step changes about this many blocks, but always whole files.
 const STEP_BLOCKS: i64 = 1_024;
+/// The files in a step of an expiry policy.
+const STEP_FILES: usize = 128;
 /// Steps between two looks at the clock.
 const ADVANCE_STEPS: u64 = 2_048;
 /// Bounds a slice in the simulator, whose clock stands still during computation.
@@ -37,7 +39,7 @@ pub struct PolicyEvents {
 impl PolicyEvents {
     pub fn find(program: &Program) -> Option<PolicyEvents> {
         Some(PolicyEvents {
-            due: event(program, "policy_due", 4).ok()?,
+            due: event(program, "policy_due", 5).ok()?,
             step: event(program, "policy_step", 3).ok()?,
             done: event(program, "policy_done", 5).ok()?,
         })
@@ -55,6 +57,8 @@ enum Stage {
 struct Evaluation {
     name: Value,
     version: Value,
+    /// The limit of an expiry policy, or `None` for a replication policy.
+    max_files: Option<u64>,
     stage: Stage,
     changes: VecDeque<Row>,
     /// When the rules last asked for it.
@@ -72,7 +76,7 @@ impl Evaluation {
     fn run_slice(&mut self, rules: &mut Rules, io: &Io, budget: &dyn Fn(u64) -> Budget) {
         let started_ns = io.mono_ns();
         if let Err(error) = self.advance(rules, io, budget) {
-            tracing::warn!("replication policy {} failed: {error}", self.name);
+            tracing::warn!("policy {} failed: {error}", self.name);
             self.changes.clear();
             self.stage = Stage::Evaluated(error);
         }
@@ -91,7 +95,7 @@ impl Evaluation {
                 let query = start::prepare(rules, text, io.now_ns())?;
                 let selection = Selection {
                     order: Vec::new(),
-                    limit: Some(MAX_CHANGES),
+                    limit: self.max_files.or(Some(MAX_CHANGES)),
                 };
                 let limits = budget(rules.node.stored_rows()).limits(Usage::default());
                 self.stage = Stage::Running(rules.node.select(&query, &selection, limits)?);
@@ -102,7 +106,11 @@ impl Evaluation {
                     self.steps = stream.steps();
                     let page = page?;
                     for warning in stream.take_warnings() {
-                        tracing::warn!("replication policy {}: {warning}", self.name);
+                        // A row that is left out may be the one that protects a file.
+                        if self.max_files.is_some() {
+                            return Err(warning);
+                        }
+                        tracing::warn!("policy {}: {warning}", self.name);
                     }
                     self.changes.extend(page.added);
                     if page.status == Status::Finished {
@@ -119,18 +127,20 @@ impl Evaluation {
         Ok(())
     }
 
-    /// Takes the changes of one step, as `[inode, replicas]`.
+    /// Takes the changes of one step, as `[inode, replicas]`, `[inode, kind, value]` or the rows of an expiry policy.
     fn next_step(&mut self) -> Vec<Value> {
+        if self.max_files.is_some() {
+            let files = self.changes.drain(..STEP_FILES.min(self.changes.len()));
+            return files.map(|row| Value::list(row.values())).collect();
+        }
         let (mut step, mut total) = (Vec::new(), 0_i64);
         while let Some(row) = self.changes.front() {
-            if let [Value::Int(ino), Value::Int(replicas), Value::Int(blocks)] =
-                row.values().as_slice()
-            {
+            if let [ino, Value::List(change), Value::Int(blocks)] = row.values().as_slice() {
                 total = total.saturating_add(*blocks.max(&1));
                 if total > STEP_BLOCKS && !step.is_empty() {
                     break;
                 }
-                step.push(Value::list([Value::Int(*ino), Value::Int(*replicas)]));
+                step.push(Value::list([std::slice::from_ref(ino), change].concat()));
             }
             self.changes.pop_front();
         }
@@ -160,7 +170,14 @@ impl Policies {
             return;
         }
         let values = row.values();
-        let [name, version, Value::Int(minimum), text] = values.as_slice() else {
+        let [
+            name,
+            version,
+            Value::Int(minimum),
+            Value::Int(max_files),
+            text,
+        ] = values.as_slice()
+        else {
             return;
         };
         self.evaluations
@@ -178,10 +195,15 @@ impl Policies {
             text: &String::from_utf8_lossy(text.as_bytes().unwrap_or_default()),
             minimum: u32::try_from(*minimum).unwrap_or(1),
         };
+        let max_files = (*max_files > 0).then_some(max_files.cast_unsigned());
         self.evaluations.push_back(Evaluation {
             name: name.clone(),
             version: version.clone(),
-            stage: Stage::New(policy.changes()),
+            max_files,
+            stage: Stage::New(match max_files {
+                Some(_) => ExpiryPolicy(policy.text).selection(),
+                None => policy.all_changes(),
+            }),
             changes: VecDeque::new(),
             asked_ns: now_ns,
             may_deliver: true,

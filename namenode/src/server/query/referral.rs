@@ -52,7 +52,7 @@ impl ReferralEvents {
 }
 
 /// Whether every NameNode gives the same answer after the same slot.
-pub fn reads_only_replicated_state(text: &str, query: &Prepared) -> bool {
+pub fn reads_only_replicated_state(query: &Prepared) -> bool {
     let is_replicated = |rel| {
         let relation = query.program.relation(rel);
         match relation.kind {
@@ -65,5 +65,5 @@ pub fn reads_only_replicated_state(text: &str, query: &Prepared) -> bool {
         }
     };
     let read = reads_through(&query.program, &query.rule.body);
-    !Accounts::are_used_by(text) && read.into_iter().all(is_replicated)
+    !Accounts::are_read_by(query) && read.into_iter().all(is_replicated)
 }

@@ -80,7 +80,7 @@ impl Reader {
         self.queue_load("reports_copies", row).await
     }
 
-    /// A DataNode or a session has completed a numbered request.
+    /// A message of a DataNode or a session that is one number, such as that of a completed request.
     pub(super) async fn answered(
         &mut self,
         event: &str,

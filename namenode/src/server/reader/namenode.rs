@@ -8,7 +8,7 @@ use crate::metrics::Metrics;
 use crate::server::conn::{Handshake, Item};
 use crate::server::inbox::Rows;
 use crate::server::queue::Payload;
-use crate::server::{peers, transfer};
+use crate::server::{change_log, peers, transfer};
 use boomfs_io::watch;
 use boomfs_wire::{FromNameNode, PeerEvent, PeerRow, ToNameNode};
 use overlog::Row;
@@ -117,6 +117,9 @@ impl Reader {
                     }
                 }
                 ToNameNode::FetchState { slot } => self.send_state(slot).await,
+                ToNameNode::FetchChanges { first, last } => {
+                    change_log::send(&self.context.changes, first..=last, &self.conn).await;
+                }
                 _ => return Err(Disconnect::Unexpected("NameNode")),
             }
         }

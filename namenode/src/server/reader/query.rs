@@ -1,11 +1,14 @@
-//! The messages that open, pace and cancel queries.
+//! The messages that open, pace and cancel queries, and that read the change log.
 
 use super::Reader;
 use super::error::Disconnect;
+use crate::changes::read_page;
 use crate::codec::errno;
 use crate::server::query::{Protocol, failed};
 use crate::server::queue::{Payload, query_size};
-use boomfs_wire::{Failure, QueryMode, QueryRequest, ToNameNode};
+use boomfs_wire::{
+    Answer, ChangeFilter, ChangePosition, Failure, QueryMode, QueryRequest, ToNameNode,
+};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -92,6 +95,21 @@ impl Reader {
             stale: self.stale,
         })
         .await
+    }
+
+    /// A page of the change log, which shows as much as a query can.
+    pub(super) async fn changes(
+        &mut self,
+        from: ChangePosition,
+        needs_all: bool,
+        filter: ChangeFilter,
+    ) -> Result<Answer, Failure> {
+        self.requester().authorize_query()?;
+        let store = self.context.changes.clone();
+        let read = async move { read_page(&store, from, needs_all, &filter).await };
+        let page = self.context.background.spawn(boomfs_io::boxed(read)).await;
+        let page = page.map_err(|e| errno::failure(errno::EIO, e.to_string()))?;
+        Ok(Answer::Changes(Box::new(page?)))
     }
 
     /// Waits until this NameNode has applied a slot.

@@ -1,6 +1,7 @@
 //! The log that a restart replays stays within a bound.
 
 use super::*;
+use crate::changes::ChangeStore;
 use crate::server::checkpointer::Checkpointer;
 use crate::server::context::now;
 use crate::server::node::Rules;
@@ -69,10 +70,12 @@ fn a_checkpoint_keeps_pace_with_a_busy_engine() {
         .unwrap();
         rules.start(false, now(&io)).unwrap();
 
+        let changes = ChangeStore::open(&io, &config.data, boomfs_wire::ClusterId(1), 0).await;
         let mut checkpointer = Checkpointer::new(
             &config,
             &rules.program,
             &store,
+            Arc::new(changes.unwrap()),
             tokio::runtime::Handle::current(),
         );
         let mut slot = config.checkpoint_slots;

@@ -6,12 +6,13 @@ use crate::functions::{EvalError, Function};
 use crate::ir::{Expr, Term};
 use crate::packed::{self, Row};
 
-/// The rows of `output` that result from a term that reads no relation.
+/// The rows of `output` that result from a term that reads no relation. `work` grows by the size of its value.
 pub(super) fn run_local(
     term: &Term,
     values: &Values<'_>,
     functions: &[Function],
     output: &Pattern,
+    work: &mut usize,
 ) -> Result<Vec<Row>, EvalError> {
     let with = |vars: &Pattern, first: &[u8], second: &[u8]| {
         let mut values = values.clone();
@@ -19,7 +20,7 @@ pub(super) fn run_local(
         matches.then(|| output.row(&values))
     };
     let mut bytes = Vec::new();
-    Ok(match term {
+    let rows = match term {
         Term::Test(e) => {
             let holds = eval::test(e, values, functions)?;
             Vec::from_iter(holds.then(|| output.row(values)))
@@ -47,7 +48,9 @@ pub(super) fn run_local(
                 .collect()
         }
         Term::Atom(_) | Term::Not(_) | Term::Agg { .. } => Vec::new(),
-    })
+    };
+    *work += bytes.len();
+    Ok(rows)
 }
 
 pub(super) fn pack_all(

@@ -11,6 +11,7 @@ use super::join::{Side, antijoin, join};
 use super::merge::merge_rows;
 use super::monotone::{self, Lookup};
 use super::operators::{distinct, distinct_keys, reduce};
+use super::pacing::{Backlogs, Throttle};
 use super::pattern::{Column, Pattern, Values};
 use super::sink::Sink;
 use super::variables::{Vars, copied_columns, derives_once, head_vars, term_vars, width};
@@ -120,6 +121,11 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
             follows_error: false,
             made: BTreeMap::new(),
         }
+    }
+
+    /// For the next operator, if the dataflow bounds its steps.
+    pub(super) fn throttle(&self) -> Option<Throttle> {
+        self.sink.backlogs.as_ref().map(Backlogs::add_operator)
     }
 
     /// A collection of rows that every worker knows.
@@ -258,8 +264,7 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
                 let (functions, time) = (self.program.functions.clone(), [time.clone()]);
                 let row = output.clone();
                 let timed = move |values: &Values<'_>| {
-                    let time = pack_all(&time, values, &functions)?;
-                    windows::check_time(&time)?;
+                    let time = windows::time(&pack_all(&time, values, &functions)?)?;
                     Ok((row.row(values), time))
                 };
                 window(self.pairs(rule, b, Box::new(timed))?.concat(clock), appears)
@@ -503,7 +508,13 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
             Partners::One => (left, (right, right_pattern)),
             Partners::Many => ((right, right_pattern), left),
         };
-        Ok(join(first, second, output.clone(), width(rule)))
+        Ok(join(
+            first,
+            second,
+            output.clone(),
+            width(rule),
+            self.throttle(),
+        ))
     }
 
     fn antijoin(
@@ -529,7 +540,13 @@ impl<'a, 'scope, T: Timestamp + Lattice> Builder<'a, 'scope, T> {
         let key = def.order.get(..known.len()).unwrap_or_default();
         let key = Pattern::of_args(&atom.args).permuted(key);
         let left = self.left_side(rule, b, &key.columns, &(&output.vars() | &key.vars()))?;
-        Ok(antijoin(left, present, output.clone(), width(rule)))
+        Ok(antijoin(
+            left,
+            present,
+            output.clone(),
+            width(rule),
+            self.throttle(),
+        ))
     }
 }
 

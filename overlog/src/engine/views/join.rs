@@ -5,6 +5,8 @@
 //! 6,000 files takes an observer to 2.9 GiB before its budget of 64 MiB stops it, against 216 MiB here.
 
 use super::batches::{for_each_net_match, updates, updates_of_values};
+use super::binding::owned;
+use super::pacing::Throttle;
 use super::pattern::{Pattern, Values};
 use crate::engine::spine::{Batch, Diff, RowArranged};
 use crate::engine::tables::Rows;
@@ -15,12 +17,17 @@ use differential_dataflow::lattice::Lattice;
 use differential_dataflow::operators::join::{Fresh, JoinTactic, join_with_tactic};
 use differential_dataflow::trace::implementations::BatchContainer;
 use std::rc::Rc;
+use timely::container::{Accountable, CapacityContainerBuilder};
+use timely::dataflow::channels::pact::Pipeline;
+use timely::dataflow::operators::generic::Operator;
 use timely::progress::Timestamp;
 
 /// The join pauses after the key with which its output reaches this many updates.
 const CHUNK: usize = 1024;
-/// It also pauses within a key that has more pairs than this, as in a cross product.
-const KEY_PAIRS: usize = 1 << 16;
+/// It also pauses after about this many pairs, even within a key, as in a cross product.
+const STEP_PAIRS: usize = 1 << 14;
+/// Differential's operator ends its step when its output for one input has more records than this.
+const STEP_RECORDS: usize = 1_000_000;
 
 /// One side of a join. The pattern has the arrangement's column order.
 pub(super) type Side<'scope, T> = (RowArranged<'scope, T>, Pattern);
@@ -35,6 +42,7 @@ pub(super) fn join<'scope, T: Timestamp + Lattice>(
     (second, second_pattern): Side<'scope, T>,
     output: Pattern,
     width: usize,
+    throttle: Option<Throttle>,
 ) -> Rows<'scope, T> {
     let tactic = Lookups {
         patterns: [first_pattern, second_pattern].map(|pattern| Rc::new(pattern.trimmed())),
@@ -42,7 +50,7 @@ pub(super) fn join<'scope, T: Timestamp + Lattice>(
         width,
         is_anti: false,
     };
-    join_with_tactic(first, second, "Join", tactic).as_collection()
+    tactic.render(first, second, "Join", throttle)
 }
 
 /// The rows of `left` whose key is not in `present`, which has at most one row per key. They are all its rows, less
@@ -52,6 +60,7 @@ pub(super) fn antijoin<'scope, T: Timestamp + Lattice>(
     present: RowArranged<'scope, T>,
     output: Pattern,
     width: usize,
+    throttle: Option<Throttle>,
 ) -> Rows<'scope, T> {
     let tactic = Lookups {
         patterns: [pattern.trimmed(), Pattern::default()].map(Rc::new),
@@ -59,7 +68,7 @@ pub(super) fn antijoin<'scope, T: Timestamp + Lattice>(
         width,
         is_anti: true,
     };
-    join_with_tactic(left, present, "Antijoin", tactic).as_collection()
+    tactic.render(left, present, "Antijoin", throttle)
 }
 
 struct Lookups {
@@ -67,6 +76,28 @@ struct Lookups {
     output: Rc<Pattern>,
     width: usize,
     is_anti: bool,
+}
+
+/// Some output of a join, and the number of pairs that were examined for it.
+struct Chunk<T> {
+    updates: Updates<T>,
+    pairs: usize,
+}
+
+impl<T> Default for Chunk<T> {
+    fn default() -> Self {
+        Chunk {
+            updates: Vec::new(),
+            pairs: 0,
+        }
+    }
+}
+
+/// The operator has no setting for the length of its steps, so a chunk counts as more records than it has.
+impl<T> Accountable for Chunk<T> {
+    fn record_count(&self) -> i64 {
+        (self.pairs * (STEP_RECORDS / STEP_PAIRS + 1)) as i64
+    }
 }
 
 impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T>> for Lookups {
@@ -77,6 +108,63 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
         fresh: Fresh,
         earliest: T,
     ) -> Box<dyn Iterator<Item = Updates<T>>> {
+        let chunks = self.chunks(first, second, fresh, earliest);
+        Box::new(chunks.map(|chunk| chunk.updates))
+    }
+}
+
+struct Throttled(Lookups, Throttle);
+
+impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Chunk<T>> for Throttled {
+    fn prep(
+        &mut self,
+        first: Vec<Rc<Batch<T>>>,
+        second: Vec<Rc<Batch<T>>>,
+        fresh: Fresh,
+        earliest: T,
+    ) -> Box<dyn Iterator<Item = Chunk<T>>> {
+        let mut chunks = self.0.chunks(first, second, fresh, earliest);
+        let throttle = self.1.clone();
+        Box::new(std::iter::from_fn(move || match throttle.must_wait() {
+            true => Some(Chunk {
+                updates: Vec::new(),
+                pairs: STEP_PAIRS,
+            }),
+            false => chunks.next(),
+        }))
+    }
+}
+
+impl Lookups {
+    fn render<'scope, T: Timestamp + Lattice>(
+        self,
+        first: RowArranged<'scope, T>,
+        second: RowArranged<'scope, T>,
+        name: &str,
+        throttle: Option<Throttle>,
+    ) -> Rows<'scope, T> {
+        let Some(throttle) = throttle else {
+            return join_with_tactic(first, second, name, self).as_collection();
+        };
+        join_with_tactic(first, second, name, Throttled(self, throttle))
+            .unary::<CapacityContainerBuilder<Updates<T>>, _, _, _>(Pipeline, "Unwrap", |_, _| {
+                |input, output| {
+                    input.for_each(|capability, chunk: &mut Chunk<T>| {
+                        let mut session = output.session(&capability);
+                        session.give_container(&mut chunk.updates);
+                    });
+                }
+            })
+            .as_collection()
+    }
+
+    fn chunks<T: Timestamp + Lattice>(
+        &self,
+        first: Vec<Rc<Batch<T>>>,
+        second: Vec<Rc<Batch<T>>>,
+        fresh: Fresh,
+        earliest: T,
+    ) -> impl Iterator<Item = Chunk<T>> + use<T> {
         let [first_pattern, second_pattern] = self.patterns.clone();
         let keeps_all = self.is_anti && matches!(fresh, Fresh::Input0);
         let sign = if self.is_anti { -1 } else { 1 };
@@ -85,10 +173,11 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
             Fresh::Input1 => (second, first, [second_pattern, first_pattern]),
         };
         let (output, width) = (Rc::clone(&self.output), self.width);
-        Box::new(changes.into_iter().flat_map(move |changes| BatchJoin {
+        changes.into_iter().flat_map(move |changes| BatchJoin {
             changes,
             next_key: 0,
             next_val: 0,
+            wide: None,
             others: others.iter().map(|batch| (Rc::clone(batch), 0)).collect(),
             earliest: earliest.clone(),
             patterns: patterns.clone(),
@@ -96,7 +185,7 @@ impl<T: Timestamp + Lattice> JoinTactic<T, Rc<Batch<T>>, Rc<Batch<T>>, Updates<T
             width,
             sign,
             keeps_all,
-        }))
+        })
     }
 }
 
@@ -106,6 +195,8 @@ struct BatchJoin<T: Timestamp + Lattice> {
     next_key: usize,
     /// The values of `changes` before this position are done.
     next_val: usize,
+    /// Set while the next key has more partners than one chunk can pair with a single value.
+    wide: Option<WideKey<T>>,
     /// The other input's batches, each with the position from which the next key is sought.
     others: Vec<(Rc<Batch<T>>, usize)>,
     /// No change is earlier than this.
@@ -120,18 +211,61 @@ struct BatchJoin<T: Timestamp + Lattice> {
     keeps_all: bool,
 }
 
-impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
-    type Item = Updates<T>;
+/// The partners of a key, and how many of them the next value has been paired with.
+struct WideKey<T> {
+    partners: Vec<(Row, T, Diff)>,
+    done: usize,
+}
 
-    fn next(&mut self) -> Option<Updates<T>> {
+impl<T: Timestamp + Lattice> BatchJoin<T> {
+    /// Pairs one value of the next key with some of its partners.
+    fn continue_wide_key(&mut self, mut wide: WideKey<T>) -> Chunk<T> {
+        let [own_pattern, other_pattern] = &self.patterns;
+        let key = self.changes.storage.keys.index(self.next_key);
+        let (start, end) = self.changes.storage.vals.bounds(self.next_key);
+        let val = start.max(self.next_val);
+        let partners = wide.partners.iter().skip(wide.done).take(STEP_PAIRS);
+        let mut both: Values<'_> = vec![&[]; self.width];
+        let (mut own, mut updates) = ([both.clone(), both.clone()], Vec::new());
+        let changes = updates_of_values(&self.changes, val..val + 1);
+        for_each_net_match(own_pattern, key, changes, &mut own, |own, time, diff| {
+            for (other, since, count) in partners.clone() {
+                both.clone_from(own);
+                if other_pattern.bind(key, other.as_bytes(), &mut both) {
+                    updates.push((self.output.row(&both), time.join(since), diff * count));
+                }
+            }
+        });
+        consolidate_updates(&mut updates);
+        let pairs = partners.len();
+        wide.done += pairs;
+        if wide.done == wide.partners.len() {
+            (wide.done, self.next_val) = (0, val + 1);
+        }
+        match self.next_val == end {
+            true => self.next_key += 1,
+            false => self.wide = Some(wide),
+        }
+        Chunk { updates, pairs }
+    }
+}
+
+impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
+    type Item = Chunk<T>;
+
+    fn next(&mut self) -> Option<Chunk<T>> {
+        if let Some(wide) = self.wide.take() {
+            return Some(self.continue_wide_key(wide));
+        }
         let keys = &self.changes.storage.keys;
         let [own_pattern, other_pattern] = &self.patterns;
-        let (mut out, mut partners) = (Vec::new(), Vec::new());
+        let (mut out, mut partners, mut pairs) = (Vec::new(), Vec::new(), 0);
         let mut both: Values<'_> = vec![&[]; self.width];
         let mut own = [both.clone(), both.clone()];
         let mut others = Vec::from_iter(self.others.iter_mut().map(|(b, from)| (&**b, from)));
         let has_partners = self.keeps_all || !others.is_empty();
-        while self.next_key < keys.len() && has_partners && out.len() < CHUNK {
+        while self.next_key < keys.len() && has_partners && out.len() < CHUNK && pairs < STEP_PAIRS
+        {
             let (at, key) = (self.next_key, keys.index(self.next_key));
             self.next_key += 1;
             partners.clear();
@@ -150,9 +284,16 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
             if partners.is_empty() {
                 continue;
             }
+            if partners.len() > STEP_PAIRS {
+                let copy = |(val, time, diff)| (owned(val), time, diff);
+                let partners = partners.into_iter().map(copy).collect();
+                (self.next_key, self.wide) = (at, Some(WideKey { partners, done: 0 }));
+                pairs += STEP_PAIRS;
+                break;
+            }
             let (start, end) = self.changes.storage.vals.bounds(at);
             let start = start.max(self.next_val);
-            self.next_val = end.min(start + (KEY_PAIRS / partners.len()).max(1));
+            self.next_val = end.min(start + STEP_PAIRS / partners.len());
             if self.next_val < end {
                 self.next_key = at;
                 // The same key is sought again.
@@ -160,6 +301,7 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
                     **from = from.saturating_sub(1);
                 }
             }
+            pairs += (self.next_val - start) * partners.len();
             let changes = updates_of_values(&self.changes, start..self.next_val);
             for_each_net_match(own_pattern, key, changes, &mut own, |own, time, diff| {
                 for (other, since, count) in &partners {
@@ -170,8 +312,10 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
                 }
             });
         }
-        let has_output = !out.is_empty();
         consolidate_updates(&mut out);
-        has_output.then_some(out)
+        (pairs > 0).then_some(Chunk {
+            updates: out,
+            pairs,
+        })
     }
 }

@@ -18,8 +18,8 @@ use differential_dataflow::lattice::Lattice;
 use timely::dataflow::operators::vec::{Filter, Map};
 use timely::progress::Timestamp;
 
-/// Computes rows from a binding.
-type Expansion = Box<dyn Fn(&Values<'_>) -> Vec<Row>>;
+/// Computes rows from a binding, and adds the bytes of any intermediate values to the count.
+type Expansion = Box<dyn Fn(&Values<'_>, &mut usize) -> Vec<Row>>;
 
 impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
     /// Applies a term that reads no relation. A binding for which it fails is dropped.
@@ -32,8 +32,8 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         output: Pattern,
     ) -> Result<Rows<'scope, T>, Failed> {
         let (functions, own) = (self.program.functions.clone(), term.clone());
-        let results = move |values: &Values<'_>| {
-            run_local(&own, values, &functions, &output).unwrap_or_default()
+        let results = move |values: &Values<'_>, work: &mut usize| {
+            run_local(&own, values, &functions, &output, work).unwrap_or_default()
         };
         let rows = self.expand(rule, b.clone(), Box::new(results))?;
         if self.follows_error || is_infallible_term(rule, term) {
@@ -55,8 +55,8 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let with_message = Pattern::of_vars(bound.iter().copied().chain([message]));
         let (functions, term) = (self.program.functions.clone(), term.clone());
         let output = with_message.clone();
-        let failure = move |values: &Values<'_>| {
-            let error = run_local(&term, values, &functions, &Pattern::default()).err();
+        let failure = move |values: &Values<'_>, work: &mut usize| {
+            let error = run_local(&term, values, &functions, &Pattern::default(), work).err();
             Vec::from_iter(error.map(|error| {
                 let text = Row::new(&[Value::str(&error.0)]);
                 owned(&[output.row(values).as_bytes(), text.as_bytes()].concat())
@@ -78,7 +78,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         let remaining = self.body(rule, rest, failed, &with_message.vars());
         self.follows_error = false;
 
-        let message_first = move |values: &Values<'_>| {
+        let message_first = move |values: &Values<'_>, _: &mut usize| {
             let binding = with_message.row(values);
             vec![owned(
                 &[values.slot(slot(message)), binding.as_bytes()].concat(),
@@ -102,12 +102,19 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
         logic: Expansion,
     ) -> Result<Rows<'scope, T>, Failed> {
         let width = width(rule);
-        let rows = self.source(rule, b.source)?.inner;
-        let results = rows.flat_map(move |(row, time, diff)| {
+        let rows = self.source(rule, b.source)?;
+        let expand = move |row: &Row, work: &mut usize| {
             let mut values: Values<'_> = vec![&[]; width];
-            let matches = b.pattern.bind(row.as_bytes(), &[], &mut values);
-            let results = if matches { logic(&values) } else { Vec::new() };
-            results
+            match b.pattern.bind(row.as_bytes(), &[], &mut values) {
+                true => logic(&values, work),
+                false => Vec::new(),
+            }
+        };
+        if let Some(throttle) = self.throttle() {
+            return Ok(throttle.flat_map(rows, Box::new(expand)));
+        }
+        let results = rows.inner.flat_map(move |(row, time, diff)| {
+            expand(&row, &mut 0)
                 .into_iter()
                 .map(move |row| (row, time.clone(), diff))
         });

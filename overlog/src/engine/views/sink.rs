@@ -1,5 +1,6 @@
 //! Collects the output of the dataflows of kept views.
 
+use super::pacing::Backlogs;
 use crate::engine::spine::Diff;
 use crate::ir::RelId;
 use crate::packed::Row;
@@ -21,6 +22,8 @@ pub struct Sink {
     pub(crate) failures: Option<Rc<RefCell<Failures>>>,
     /// The rows that still changed in the last permitted iteration. A view listed here did not converge.
     pub restless: Rc<RefCell<BTreeMap<RelId, BTreeMap<Row, Diff>>>>,
+    /// If set, the operators bound their work in each step.
+    pub(crate) backlogs: Option<Backlogs>,
 }
 
 impl Sink {

@@ -1,0 +1,11 @@
+//! Erasure-coded blocks (`docs/ERASURE_CODING.md`).
+//!
+//! **Invariant:** whatever is read from a part or computed from parts is compared with the stripe's label before it is
+//! served or stored.
+
+mod codec;
+mod jobs;
+mod reader;
+
+pub(crate) use jobs::start_job;
+pub(crate) use reader::StripeReader;

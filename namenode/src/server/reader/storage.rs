@@ -1,0 +1,82 @@
+//! A DataNode's reports of its labels, its work on stripes, and the stripes that it has parts of.
+
+use super::Reader;
+use super::error::Disconnect;
+use crate::codec::packer::Packer;
+use boomfs_wire::{BlockId, CodingState, CodingTask, Stripe};
+
+/// The longest class or cause that is kept, in characters.
+const MAX_TEXT: usize = 512;
+
+fn bounded(text: &str) -> String {
+    text.chars().take(MAX_TEXT).collect()
+}
+
+impl Reader {
+    pub(super) async fn labels(
+        &mut self,
+        node: u64,
+        class: Option<String>,
+        is_own_host: bool,
+    ) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id)
+            .uint(node)
+            .open()
+            .text(bounded(&class.unwrap_or_default()).as_bytes())
+            .bool(is_own_host)
+            .close();
+        self.queue_load("reports_labels", row).await
+    }
+
+    pub(super) async fn coding(
+        &mut self,
+        node: u64,
+        id: BlockId,
+        task: CodingTask,
+        state: &CodingState,
+    ) -> Result<(), Disconnect> {
+        let task = match task {
+            CodingTask::Encode => "encode",
+            CodingTask::Verify => "verify",
+            CodingTask::Rebuild => "rebuild",
+            CodingTask::Decode => "decode",
+        };
+        let (state, digest, cause) = match state {
+            CodingState::Working => ("working", 0, String::new()),
+            CodingState::Done { digest } => ("done", *digest, String::new()),
+            CodingState::Failed { why } => ("failed", 0, bounded(why)),
+        };
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).open().uint(id.0);
+        row.text(task.as_bytes()).text(state.as_bytes());
+        row.uint(digest).text(cause.as_bytes()).close();
+        self.queue_load("reports_coding", row).await
+    }
+
+    pub(super) async fn stripes(
+        &mut self,
+        node: u64,
+        stripes: &[Stripe],
+    ) -> Result<(), Disconnect> {
+        for some in stripes.chunks(super::CHANGES_PIECE) {
+            let mut row = Packer::new();
+            row.conn(self.conn.id).uint(node).open();
+            for stripe in some {
+                let (data, parity) = (stripe.code.data.into(), stripe.code.parity.into());
+                row.ints([
+                    stripe.block.0,
+                    stripe.first.0,
+                    data,
+                    parity,
+                    stripe.generation.0,
+                    stripe.length,
+                    stripe.digest,
+                ]);
+            }
+            row.close();
+            self.queue_load("reports_stripes", row).await?;
+        }
+        Ok(())
+    }
+}
