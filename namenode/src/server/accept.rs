@@ -108,7 +108,10 @@ async fn serve(
         None => Arc::default(),
     };
     let conn = Arc::new(Conn::new(id, lane.number, of_all));
-    context.outbox.join(conn.clone());
+    // The engine may have stopped during the TLS handshake. The peer then reconnects to the next one.
+    if !context.outbox.join(conn.clone()) {
+        return;
+    }
     context
         .metrics
         .connections_open

@@ -7,6 +7,7 @@ use crate::codec::ConnId;
 use crate::metrics::Metrics;
 use crate::mutant::{Mutant, is_active};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
@@ -40,6 +41,8 @@ impl Outgoing {
 pub struct Outbox {
     held: Mutex<Held>,
     conns: Mutex<BTreeMap<ConnId, Arc<Conn>>>,
+    /// Read and written with `conns` locked.
+    is_closed: AtomicBool,
     peers: Arc<Peers>,
     inbox: Arc<Inbox>,
     /// Notified when a connection is removed.
@@ -72,6 +75,7 @@ impl Outbox {
         Outbox {
             held,
             conns: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             peers,
             inbox,
             left: Notify::new(),
@@ -134,9 +138,13 @@ impl Outbox {
         }
     }
 
-    /// Adds a connection.
-    pub fn join(&self, conn: Arc<Conn>) {
-        lock(&self.conns).insert(conn.id, conn);
+    /// Adds a connection, unless [`Outbox::close_all`] was called. Returns whether it did.
+    #[must_use]
+    pub fn join(&self, conn: Arc<Conn>) -> bool {
+        let mut conns = lock(&self.conns);
+        let is_open = !self.is_closed.load(Ordering::Relaxed);
+        conns.extend(is_open.then_some((conn.id, conn)));
+        is_open
     }
 
     /// Removes a connection.
@@ -165,9 +173,11 @@ impl Outbox {
         }
     }
 
-    /// Ends all connections.
+    /// Ends all connections, and refuses further ones.
     pub fn close_all(&self) {
-        for conn in lock(&self.conns).values() {
+        let conns = lock(&self.conns);
+        self.is_closed.store(true, Ordering::Relaxed);
+        for conn in conns.values() {
             conn.push(Item::Close);
         }
     }
