@@ -665,6 +665,36 @@ fn elected_leader_decides_proposals_in_order() {
 }
 
 #[test]
+fn a_duplicate_reply_does_not_start_a_second_catch_up() {
+    let mut rng = Rng(3);
+    let mut net = Net::new(&program(3), 3, &mut rng);
+    net.calm(2_000 * MS);
+    let leader = net.leader().expect("a leader after two seconds");
+    let behind = (leader + 1) % 3;
+    net.stop(behind, &mut rng);
+    for _ in 0..30 {
+        net.propose(leader);
+        net.calm(5 * MS);
+    }
+    net.start(behind);
+    let (catch_up, fetch) = (net.rel("catch_up"), net.rel("fetch"));
+    let reply = (0..1_000).find_map(|_| {
+        net.calm(MS);
+        let reply = net.flying.iter().find(|message| message.rel == catch_up);
+        reply.map(|message| message.row.clone())
+    });
+    let reply = reply.expect("a reply within a second");
+    net.flying.clear();
+    for _ in 0..2 {
+        net.give(behind, vec![(catch_up, reply.clone())]);
+    }
+    let requests = net.flying.iter().filter(|message| message.rel == fetch);
+    assert_eq!(requests.count(), 1);
+    net.calm(200 * MS);
+    assert_eq!(net.applied(behind), net.applied(leader));
+}
+
+#[test]
 fn new_leader_is_elected_within_a_second() {
     let mut rng = Rng(4);
     let mut net = Net::new(&program(3), 3, &mut rng);
