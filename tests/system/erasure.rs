@@ -124,3 +124,49 @@ fn a_backup_finds_the_data_of_later_conversions() -> Result<()> {
     up.sh(compare)?;
     up.stop()
 }
+
+#[test]
+fn a_restore_keeps_the_rest_of_a_block_that_was_truncated_later() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &[])?;
+    up.sh("head -c 6000001 /dev/urandom >../f
+        for name in encoded decoded recoded; do cp ../f $name; done; sync *
+        boomfs fs setec --wait 2+1 /decoded /recoded; boomfs backup ../backup
+        boomfs fs setec --wait none /decoded /recoded; truncate -s 4500001 ../f *")?;
+    eventually(MINUTE, "the truncation of the replicas", || {
+        let longest = query(&up, "? r(max<Length>) :- replica(_, _, _, Length);")?;
+        ensure!(longest == "4500001", "{longest}");
+        Ok(())
+    })?;
+    eventually(MINUTE, "the deletion of all replaced data", || {
+        up.sh("boomfs fs setec --wait 2+1 /encoded /recoded")?;
+        let stored = query(
+            &up,
+            "? r(Stripes, Replicas) :- Stripes := count<*> { stripe(_) }, Replicas := count<*> { replica(_) };",
+        )?;
+        ensure!(stored == "2,9", "{stored}");
+        Ok(())
+    })?;
+    up.stop()?;
+    env.script("$BOOMFS restore backup --data data --replace")?
+        .ok()?;
+    let up = Up::start(&env, &[])?;
+    eventually(MINUTE, "the end of the restore", || {
+        up.sh("boomfs restore finish --discard")
+    })?;
+    eventually(3 * MINUTE, "the salvage", || {
+        let lost = query(
+            &up,
+            "? r(Path, From, Bytes) :- lost_bytes(Path, From, Bytes);",
+        )?;
+        let mut lost = Vec::from_iter(lost.lines());
+        lost.sort_unstable();
+        let expected =
+            ["decoded", "encoded", "recoded"].map(|name| format!("/{name},4500001,1500000"));
+        ensure!(lost == expected, "{lost:?}");
+        Ok(())
+    })?;
+    up.sh("for name in encoded decoded recoded; do boomfs fs cat /$name | cmp - ../f; done")?;
+    up.stop()
+}
