@@ -1,7 +1,7 @@
 //! Erasure-coded files under faults (docs/ERASURE_CODING.md).
 
 use crate::cluster::{Cluster, load_snapshot, until};
-use crate::paths::{ROOT, in_root};
+use crate::paths::{ROOT, below, in_root};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
@@ -223,6 +223,41 @@ impl Scene {
         .await
     }
 
+    /// Fills the start of a replica or part with one byte, and gives it valid checksums.
+    async fn falsify(&mut self, number: u32, id: u64, chunks: usize, byte: u8) -> Result<()> {
+        // After a checkpoint, the journal no longer has the checksums.
+        self.io.sleep(Duration::from_secs(60)).await;
+        let mut disk = self.cluster.snapshot(number);
+        let file = disk
+            .iter_mut()
+            .find(|(path, _)| path.ends_with(format!("{id:016x}")));
+        let file = &mut file.context("no file")?.1;
+        let checksum = crc32c::crc32c(&[byte; CHUNK]).to_le_bytes();
+        file.splice(128..128 + 4 * chunks, checksum.repeat(chunks));
+        file.splice(CHUNK..CHUNK + chunks * CHUNK, vec![byte; chunks * CHUNK]);
+        self.cluster.crash_datanode(number);
+        load_snapshot(&self.world, &format!("dn{number}"), &disk).await?;
+        self.restart(&[number]).await
+    }
+
+    /// Checks the first block while two of its DataNodes are down.
+    async fn verify_without_parts(&mut self, indexes: [u32; 2]) -> Result<()> {
+        let down = [
+            self.part(indexes[0]).await?.1,
+            self.part(indexes[1]).await?.1,
+        ];
+        down.iter()
+            .for_each(|number| self.cluster.crash_datanode(*number));
+        let reader = self.client.open_read(self.ino).await?;
+        let first = reader.read_at(0, BLOCK).await?;
+        ensure!(self.data.starts_with(&first) && first.len() == BLOCK);
+        self.restart(&down).await
+    }
+
+    async fn until_any(&self, query: &str) -> Result<()> {
+        until(&self.io, &self.client, query, |rows| !rows.is_empty()).await
+    }
+
     async fn restart(&mut self, numbers: &[u32]) -> Result<()> {
         for number in numbers {
             self.cluster
@@ -319,37 +354,75 @@ fn one_more_lost_part_is_reported_and_never_truncates_the_file() -> Result<()> {
 fn zeroed_parity_with_valid_checksums_is_replaced_and_does_not_spread() -> Result<()> {
     with_coded_file("abcdef", (2, 2), async |scene| {
         let ((parity, holder), (_, victim)) = (scene.part(2).await?, scene.part(0).await?);
-        // After a checkpoint, the journal no longer has the part's checksums.
-        scene.io.sleep(Duration::from_secs(60)).await;
-        let mut disk = scene.cluster.snapshot(holder);
-        let file = disk
-            .iter_mut()
-            .find(|(path, _)| path.ends_with(format!("{parity:016x}")));
-        let (chunks, file) = (BLOCK / 2 / CHUNK, &mut file.context("no file")?.1);
-        file.splice(
-            128..128 + 4 * chunks,
-            crc32c::crc32c(&[0; CHUNK]).to_le_bytes().repeat(chunks),
-        );
-        file.splice(CHUNK..CHUNK + BLOCK / 2, vec![0; BLOCK / 2]);
-        scene.cluster.crash_datanode(holder);
-        load_snapshot(&scene.world, &format!("dn{holder}"), &disk).await?;
-        scene.restart(&[holder]).await?;
+        scene.falsify(holder, parity, BLOCK / 2 / CHUNK, 0).await?;
         scene.cluster.crash_datanode(victim);
         scene.verify().await?;
         scene.until_dead(&[victim]).await?;
         scene.settle().await?;
         // Only the two parts that were rebuilt are left.
-        let down = [scene.part(1).await?.1, scene.part(3).await?.1];
-        down.iter()
-            .for_each(|number| scene.cluster.crash_datanode(*number));
-        let first = scene
-            .client
-            .open_read(scene.ino)
-            .await?
-            .read_at(0, BLOCK)
+        scene.verify_without_parts([1, 3]).await
+    })
+}
+
+#[test]
+fn a_conversion_of_replicas_that_differ_deletes_none() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let mut scene = Scene::start(&world, "abc").await?;
+        let first = format!("? r(Block) :- fileblock({}, 0, Block);", scene.ino);
+        let (block,): (u64,) = scene.rows(&first).await?.pop().context("no block")?;
+        scene.falsify(1, block, 1, 1).await?;
+        scene.falsify(2, block, 1, 2).await?;
+        scene.set_code(2, 1).await?;
+        scene
+            .until_any("? coding_error(_, Cause), contains(Cause, \"differ from the replica\");")
             .await?;
-        ensure!(scene.data.starts_with(&first) && first.len() == BLOCK);
-        scene.restart(&down).await
+        scene.io.sleep(Duration::from_secs(60)).await;
+        let state = format!(
+            "? r(Stripes, Replicas) :- Stripes := count<*> {{ stripe({block}) }},
+                Replicas := count<Node> {{ valid({block}, Node) }};"
+        );
+        assert_eq!(scene.rows::<(u32, u32)>(&state).await?, [(0, 3)]);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_read_that_times_out_does_not_spoil_a_rebuild() -> Result<()> {
+    with_coded_file("abcdef", (2, 2), async |scene| {
+        let (victim, slow) = (scene.part(0).await?.1, scene.part(1).await?.1);
+        // Its reply is cut off after the first bytes.
+        let slow = format!("dn{slow}");
+        scene.world.set_link_rate(&slow, Some(32 << 10));
+        scene.cluster.crash_datanode(victim);
+        scene.until_any("? coding_job(_, \"rebuild\");").await?;
+        scene.world.pause(&slow, true);
+        scene.io.sleep(Duration::from_secs(6)).await;
+        scene.world.pause(&slow, false);
+        scene.world.set_link_rate(&slow, None);
+        scene.settle().await?;
+        scene.verify_without_parts([1, 2]).await
+    })
+}
+
+#[test]
+fn the_first_write_to_a_coded_block_does_not_copy_a_corrupt_part() -> Result<()> {
+    with_coded_file("abcd", (2, 1), async |scene| {
+        let (part, holder) = scene.part(1).await?;
+        scene.falsify(holder, part, 1, 7).await?;
+        scene.write(10, 100).await?;
+        scene.verify().await?;
+        scene.settle().await
+    })
+}
+
+#[test]
+fn a_coded_file_is_at_risk_in_the_rack_of_its_parts() -> Result<()> {
+    with_coded_file("abc", (2, 1), async |scene| {
+        let view = include_str!("../../observer/views/files_at_risk.olg");
+        let rows: Vec<(String, u32, usize)> = scene.rows(view).await?;
+        ensure!(matches!(rows[..], [(_, 1, LENGTH)]), "{rows:?}");
+        Ok(())
     })
 }
 
@@ -362,7 +435,16 @@ fn a_duplicated_part_does_not_hide_a_missing_one() -> Result<()> {
         scene.settle().await?;
         scene.cluster.crash_datanode(second);
         scene.until_dead(&[second]).await?;
+        // The slow link delays the rebuild, so the stripe has three copies of two parts.
+        scene
+            .world
+            .set_link_rate(&format!("dn{first}"), Some(64 << 10));
         scene.restart(&[first]).await?;
+        let hidden =
+            "? stripe_part(Part, Block), replica(Part, One), replica(Part, Other), One < Other,
+            stripe_part(Lost, Block), notin replica(Lost), under_replicated(Block, 1, 2);";
+        scene.until_any(hidden).await?;
+        scene.world.set_link_rate(&format!("dn{first}"), None);
         scene.verify().await?;
         scene.settle().await?;
         assert_eq!(scene.crowding().await?, [(1, 1)]);
@@ -525,6 +607,25 @@ async fn interrupt(scene: &mut Scene, event: u64) -> Result<()> {
             scene.io.sleep(Duration::from_secs(20)).await;
             scene.world.set_capacity("dn3", 1 << 30);
         }
+        // Only the snapshot keeps the blocks.
+        7 => {
+            scene.client.create_snapshot(&ROOT, Ino(1), b"s").await?;
+            let data = scene.data.clone();
+            scene.write(BLOCK - 1000, 5000).await?;
+            scene.verify().await?;
+            scene.client.unlink(&ROOT, &name).await?;
+            let past = below(Ino(1), ".snapshot/s/file");
+            scene.ino = scene.client.lookup(&ROOT, &past, false).await?.ino;
+            scene.data = data;
+        }
+        8 => {
+            scene.client.unlink(&ROOT, &name).await?;
+            scene.until_none("? replica(Id);").await?;
+            let create = CreateFile::file(0o644);
+            scene.ino = scene.client.create(&ROOT, &name, create).await?.ino;
+            scene.data.clear();
+            scene.write(0, 1000).await?;
+        }
         _ => {
             let create = CreateFile {
                 block_size: BLOCK as u64,
@@ -551,8 +652,8 @@ fn a_conversion_can_be_interrupted_at_any_step() -> Result<()> {
         "? clock(_), notin stripe(_);",
         "? stripe(Block), notin decoding(_);",
     ];
-    for seed in 0..scaled(320)?.max(32) {
-        let (event, step) = (seed % 8, (seed / 8 % 4) as usize);
+    for seed in 0..scaled(400)?.max(40) {
+        let (event, step) = (seed % 10, (seed / 10 % 4) as usize);
         let world = World::new(seed);
         let run = async {
             let mut scene = Scene::start(&world, "abcd").await?;
