@@ -1,7 +1,7 @@
 //! Erasure-coded files in a mount (docs/ERASURE_CODING.md).
 
 use crate::{MINUTE, test_env};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Up, eventually};
 
 const OPTIONS: [&str; 8] = [
@@ -56,6 +56,34 @@ fn coded_files_behave_like_all_others() -> Result<()> {
         Ok(())
     })?;
     up.sh("boomfs fsck")?;
+    up.stop()
+}
+
+#[test]
+fn a_user_certificate_codes_the_files_of_its_user() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &OPTIONS)?;
+    let address = up.status()?.pointer("/namenodes/0/addr").cloned();
+    let address = address.context("no NameNode")?;
+    up.sh("mkdir -p d/p/own d/d/p/own; head -c 5M /dev/urandom >d/p/own/f; chown -R daemon d/p/own d/d")?;
+    let setec = |name: &str, limits: &str| {
+        up.sh(&format!(
+            "token=$(boomfs token user daemon {limits} 2>/dev/null); unset BOOMFS_DATA
+            XDG_CONFIG_HOME=$PWD/../{name} $BOOMFS fs --namenodes {address} --token $token \
+                setec --wait 4+2 /d/p/own 2>&1 | tail -n 1"
+        ))
+    };
+    // In the second case, queries know another directory by that path.
+    for (name, limits) in [("plain", ""), ("confined", "--queries --dir /d")] {
+        let refused = setec(name, limits)?;
+        ensure!(refused.contains("without --wait"), "{name}: {refused}");
+    }
+    assert_eq!(query(&up, "? r(Ino) :- erasure_setting(Ino);")?, "");
+    assert_eq!(
+        setec("querying", "--queries")?,
+        "1 block(s) coded, 0 replicated, 0 left to convert\n"
+    );
     up.stop()
 }
 

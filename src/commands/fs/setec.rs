@@ -2,12 +2,14 @@
 
 use super::tree::Tree;
 use crate::admin::progress::follow;
-use crate::admin::queries::status_rows;
+use crate::admin::queries::{optional_rows, status_rows};
 use crate::errors::Tally;
+use crate::log::note;
 use crate::options::RemotePath;
 use crate::output;
 use anyhow::{Context, ensure};
-use boomfs_client::{Client, ErasureCode, Ino, Op};
+use boomfs_client::{Attr, Client, ErasureCode, Ino, Kind, Op};
+use boomfs_wire::text::literal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -114,7 +116,8 @@ async fn set(
     tops: &mut Vec<(Client, Ino)>,
 ) -> anyhow::Result<()> {
     let (client, code) = (&tree.client, args.code.0);
-    let mut inodes = vec![tree.lookup(path, true).await?.ino];
+    let top = tree.lookup(path, true).await?;
+    let mut inodes = vec![top.ino];
     let mut prefix = path.bytes();
     prefix.extend((prefix != b"/").then_some(b'/'));
     let partitions = client.partitions().await?;
@@ -122,23 +125,55 @@ async fn set(
         .iter()
         .filter(|partition| partition.number != 0 && partition.path.starts_with(&prefix));
     inodes.extend(below.map(|partition| partition.root));
+    if client.is_restricted() && partitions.len() > 1 && top.kind == Kind::Dir {
+        note!(
+            "boomfs: warning: this certificate cannot list partitions; any below {path} need a `setec` of their own"
+        );
+    }
     for ino in inodes {
+        let watched = match (args.wait, client.is_restricted()) {
+            (false, _) => None,
+            (true, true) => Some(find_in_queries(client, path, &top).await?),
+            (true, false) => {
+                // The top directory of a partition has an inode number of its parent.
+                let own = partitions.iter().find(|partition| partition.root == ino);
+                let number = own.map_or(ino.partition(), |own| own.number);
+                Some((client.select(number).await?, ino))
+            }
+        };
         let set = client
             .command(&tree.caller, Op::SetErasureCode { ino, code })
             .await;
         set.with_context(|| format!("cannot set the erasure code of {path}"))?;
-        if args.wait {
-            // The top directory of a partition has an inode number of its parent.
-            let own = partitions.iter().find(|partition| partition.root == ino);
-            let client = client
-                .select(own.map_or(ino.partition(), |own| own.number))
-                .await?;
+        if let Some((client, ino)) = watched {
             // This query has the mounts commit what they have completed under delegations.
             client.query("? usage(Inodes, Blocks);", 1).await?;
             tops.push((client, ino));
         }
     }
     Ok(())
+}
+
+/// A restricted certificate sees opaque inode numbers, and may have another root than queries.
+async fn find_in_queries(
+    client: &Client,
+    path: &RemotePath,
+    top: &Attr,
+) -> anyhow::Result<(Client, Ino)> {
+    let client = client.select_inode(top.ino).await?;
+    let query = format!(
+        "? r(Ino) :- fqpath({}, Ino), inode(Ino, Crtime: {});",
+        literal(&path.bytes()),
+        top.crtime_ns
+    );
+    let found = optional_rows::<(u64,)>(&client, &query).await?.pop();
+    let (ino,) = found.with_context(|| {
+        format!(
+            "cannot wait for {path}: that needs a certificate that may query, and the path as queries show it; \
+             repeat the command without --wait"
+        )
+    })?;
+    Ok((client, Ino(ino)))
 }
 
 async fn wait(tops: &[(Client, Ino)], json: bool) -> anyhow::Result<()> {
