@@ -41,7 +41,8 @@ impl<'a> OutgoingCopy<'a> {
         };
         downstream
             .ask(&context.io, &open, &Body::empty(), OPEN)
-            .await?;
+            .await
+            .map_err(|e| fail(e.errno, format!("DataNode {}: {}", target.node, e.message)))?;
         Ok(OutgoingCopy {
             context,
             downstream,
