@@ -1,7 +1,7 @@
 //! The plans of the NameNode's rules.
 
 use boomfs_namenode::rules;
-use overlog::ir::AggOp;
+use overlog::ir::{AggOp, RelId};
 use overlog::plan::{Body, Schedule, Source, Step};
 
 /// Relations with a row for each file, block or replica.
@@ -99,4 +99,19 @@ fn the_large_tables_have_no_further_indexes() {
         "replica",
     ];
     assert_eq!(tables.map(count), [2, 3, 2, 2, 2, 2]);
+}
+
+/// One view that cannot lag has all views of its tables stepped in each tick that changes one. That doubles the time of
+/// a create.
+#[test]
+fn views_of_files_and_blocks_may_lag() {
+    let program = rules::program().unwrap();
+    let late = overlog::plan::lag::late_views(&program);
+    let kept = (0..)
+        .map(RelId)
+        .zip(&program.relations)
+        .filter(|(rel, relation)| relation.is_kept() && !late.contains_key(rel));
+    let names = kept.map(|(_, relation)| relation.name.as_str());
+    let prompt = Vec::from_iter(names.filter(|name| !name.starts_with('$')));
+    assert_eq!(prompt, ["locked_ranges", "member_address", "me", "voter"]);
 }

@@ -112,8 +112,9 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
         }
     };
     let mut columns = rule.head.args.iter().zip(&relation.columns);
+    let is_bounded = |term: &Term| matches!(term, Term::Assign(_, e) if magnitude(program, rule, &rule.body, e).is_some());
     columns.all(|(arg, column)| fits(arg, column.ty))
-        && rule.body.iter().all(|t| is_infallible_term(rule, t))
+        && (rule.body.iter()).all(|t| is_infallible_term(rule, t) || is_bounded(t))
 }
 
 /// An upper bound of an expression's absolute value, if it is an int and cannot fail for any match of `terms`.
@@ -177,6 +178,9 @@ fn is_infallible(e: &Expr) -> bool {
         Expr::Const(_) | Expr::Var(_) => true,
         Expr::List(items) => items.iter().all(is_infallible),
         Expr::Binary(op, a, b) => compares(*op) && is_infallible(a) && is_infallible(b),
+        Expr::Cond(test, a, b) => {
+            matches!(**test, Expr::Binary(..)) && [test, a, b].iter().all(|e| is_infallible(e))
+        }
         _ => false,
     }
 }
