@@ -26,7 +26,11 @@ use std::sync::Arc;
 
 pub(crate) use trashed_files::warning as trash_warning;
 #[doc(hidden)]
-pub use {accounts::Accounts, directories::read_current_attributes, lint::warnings};
+pub use {
+    accounts::Accounts,
+    directories::read_current_attributes,
+    lint::{warnings, warnings_with},
+};
 
 /// The rows of a relation.
 pub type Rows = Vec<Vec<Value>>;

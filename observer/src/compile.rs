@@ -117,7 +117,7 @@ impl Source {
     /// The warnings about the text, such as a size that is compared with a time.
     pub fn warnings(&self, now_ns: i64) -> Vec<String> {
         self.check(Some(now_ns))
-            .map(|query| queries::warnings(&query, false))
+            .map(|query| queries::warnings(&query))
             .unwrap_or_default()
     }
 

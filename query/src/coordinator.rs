@@ -77,7 +77,7 @@ async fn answer(
         )));
     }
     if (reads_tree || reads_changes) && of_partition.is_none() {
-        let warnings = queries::warnings(&query, request.mode.is_subscription());
+        let warnings = queries::warnings_with(&query, request.mode.is_subscription());
         warnings.into_iter().for_each(&*warn);
         let mut coordinator = Coordinator {
             client,

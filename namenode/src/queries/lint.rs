@@ -35,8 +35,13 @@ enum Unit {
     LinkTarget,
 }
 
-/// The rendered warnings about a query's text. `has_fixed_time`: it is a subscription in which `now()` does not advance.
-pub fn warnings(query: &Prepared, has_fixed_time: bool) -> Vec<String> {
+/// The rendered warnings about a query's text.
+pub fn warnings(query: &Prepared) -> Vec<String> {
+    warnings_with(query, false)
+}
+
+/// Like [`warnings`]. `has_fixed_time`: the query is a subscription in which `now()` does not advance.
+pub fn warnings_with(query: &Prepared, has_fixed_time: bool) -> Vec<String> {
     let (program, source) = (&*query.program, query.rule.span.source);
     let text = program
         .sources

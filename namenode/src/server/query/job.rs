@@ -175,7 +175,7 @@ impl Job {
         )?;
         if matches!(self.stage, Stage::New) {
             let mut warnings =
-                crate::queries::warnings(&query, self.request.mode.is_subscription());
+                crate::queries::warnings_with(&query, self.request.mode.is_subscription());
             warnings.extend(crate::queries::trash_warning(&mut rules.node, &query));
             self.delivery.warn(warnings);
         }
