@@ -93,6 +93,11 @@ impl<H: Hooks> Session<H> {
         self.state.lock()
     }
 
+    /// A request that another thread queued after [`Session::stop`] had cleared the queues would never be answered.
+    fn state_unless_stopped(&self) -> Option<MutexGuard<'_, State<H>>> {
+        Some(self.state()).filter(|_| !self.stop.get())
+    }
+
     /// Marks the end of the session as expected, so that it is not logged as a loss.
     pub fn closing(&self) {
         self.state().closing = true;
@@ -256,7 +261,9 @@ impl<H: Hooks> Session<H> {
         };
         let mono_ns = self.io.mono_ns();
         let (answer, wakes) = {
-            let mut state = self.state();
+            let Some(mut state) = self.state_unless_stopped() else {
+                return Err(self.closed(subject));
+            };
             check(&state.hooks)?;
             match permit {
                 // Returned through `State::take_freed`.
@@ -334,8 +341,11 @@ impl<H: Hooks> Session<H> {
                 permit.map_err(|_| self.closed(subject()))?
             }
         };
-        let req =
-            enqueue(&mut self.state()).map_err(|e| Error::data(errno::EINVAL, subject(), e))?;
+        let req = self
+            .state_unless_stopped()
+            .map(|mut state| enqueue(&mut state));
+        let req = req.ok_or_else(|| self.closed(subject()))?;
+        let req = req.map_err(|e| Error::data(errno::EINVAL, subject(), e))?;
         self.send_queued();
         Ok(Request {
             session: Arc::clone(self),
