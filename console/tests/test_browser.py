@@ -332,6 +332,8 @@ class BrowserTest(unittest.TestCase):
         self.follow("Files")
         expect(self.panel("Largest subdirectories")).to_contain_text("1 file, 10 B")
         self.follow("Query")
+        # While the file page is still shown, the menu leads to a directory.
+        expect(self.page.get_by_label("Query text")).to_be_visible()
         self.page.get_by_label("Partition", exact=True).select_option("/logs")
         paths = self.run_query("? paths(Path) :- file(Path, _, _);").locator("tbody a")
         expect(paths).to_have_text(["/logs/inner"])
