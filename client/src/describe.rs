@@ -46,6 +46,7 @@ impl Subject {
                 Subject::ino("acquire write lease", *ino)
             }
             Op::ReleaseLease { ino } => Subject::ino("release write lease", *ino),
+            Op::RequestFence { ino } => Subject::ino("request fence", *ino),
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
             Op::ReserveGeneration { ino, .. } | Op::RenewGeneration { ino, .. } => {
                 Subject::ino("reserve generation", *ino)

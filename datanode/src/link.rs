@@ -587,6 +587,7 @@ impl Orders {
             Order::Copy { block, .. } => Some(*block).filter(is_foreign),
             Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
             Order::Fence { blocks } => blocks.iter().map(|(block, ..)| *block).find(is_foreign),
+            Order::FenceIfEqual { blocks } => blocks.iter().map(|of| of.block).find(is_foreign),
             Order::Shorten { replicas } => replicas.iter().map(|r| r.block).find(is_foreign),
             Order::NotePositions { positions } => {
                 positions.iter().map(|at| at.block).find(is_foreign)
@@ -637,23 +638,35 @@ impl Orders {
             Order::Code { id, task, located } => {
                 erasure::start_job(&self.context, id, task, located)
             }
+            // Concurrently, so that the replicas share a sync of the journal.
             Order::Fence { blocks } => {
-                // Concurrently, so that the replicas share a sync of the journal.
                 for (block, generation, least, length) in blocks {
-                    let context = Arc::clone(&self.context);
-                    boomfs_io::spawn(async move {
-                        match context
-                            .store
-                            .fence(block, generation, (least, length))
-                            .await
-                        {
-                            Ok(Some(info)) => drop(context.reporter.changed_now(info)),
-                            Ok(None) => {}
-                            Err(e) => tracing::warn!("cannot fence block {block}: {e}"),
-                        }
+                    let store = self.context.store.clone();
+                    spawn_fence(block, async move {
+                        store.fence(block, generation, (least, length)).await
                     });
+                }
+            }
+            Order::FenceIfEqual { blocks } => {
+                for order in blocks {
+                    let store = self.context.store.clone();
+                    spawn_fence(
+                        order.block,
+                        async move { store.fence_if_equal(order).await },
+                    );
                 }
             }
         }
     }
+}
+
+fn spawn_fence(
+    block: BlockId,
+    fence: impl Future<Output = crate::errno::Res<()>> + Send + 'static,
+) {
+    boomfs_io::spawn(async move {
+        if let Err(e) = fence.await {
+            tracing::warn!("cannot fence block {block}: {e}");
+        }
+    });
 }

@@ -5,6 +5,7 @@
 
 mod bases;
 mod checkpoint;
+mod fence;
 mod file_index;
 mod flush;
 mod identity;
@@ -289,20 +290,6 @@ impl Store {
         let token = replica.adopt(generation, None, block_size).await?;
         lock(&self.index).insert(block, replica.clone());
         Ok(Writer { replica, token })
-    }
-
-    /// Ends a replica's pipeline as a new writer would, and syncs the replica.
-    pub async fn fence(
-        &self,
-        block: BlockId,
-        generation: Generation,
-        existing: (Generation, u64),
-    ) -> Res<Option<boomfs_wire::ReplicaInfo>> {
-        let block_size = self.get(block)?.layout.block_size;
-        let opened = self.open_block(block, generation, Some(existing), block_size);
-        let replica = opened.await?.replica;
-        replica.sync().await?;
-        Ok(replica.info())
     }
 
     /// Creates an empty replica. Its name and header need not be durable until its first sync.

@@ -66,6 +66,9 @@ mod delegations;
 #[path = "suite/existing_directories.rs"]
 mod existing_directories;
 
+#[path = "suite/fencing.rs"]
+mod fencing;
+
 #[path = "suite/locks.rs"]
 mod locks;
 

@@ -22,6 +22,7 @@ mod fuzz;
 mod gateways;
 mod group;
 mod hints;
+mod interrupted_overwrites;
 mod locks;
 mod malicious_peer;
 mod members;

@@ -32,8 +32,8 @@ pub use datanode::{
 pub use gateway::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId, Proxy};
 pub use inode::{Acl, At, Attr, Entry, FileLock, Kind, Mode, Name, SetTime, Xattr};
 pub use namenode::{
-    DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer, PeerEvent, PeerRow,
-    ToNameNode,
+    ConditionalFence, DiskState, FromNameNode, MAX_READ_RATES, OTHER_CLUSTER, Order, Peer,
+    PeerEvent, PeerRow, ToNameNode,
 };
 pub use observer::{FromObserver, ToObserver};
 pub use partition::{Partition, PartitionAddresses};

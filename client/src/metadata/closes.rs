@@ -39,6 +39,7 @@ pub fn stores_data(op: &Op) -> Option<Ino> {
         | Op::ReplaceBlock { ino, .. }
         | Op::ReserveGeneration { ino, .. }
         | Op::RenewGeneration { ino, .. }
+        | Op::RequestFence { ino }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. } => Some(*ino),

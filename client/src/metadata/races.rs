@@ -53,6 +53,7 @@ impl Touch {
             | Op::ReplaceBlock { .. }
             | Op::ReserveGeneration { .. }
             | Op::RenewGeneration { .. }
+            | Op::RequestFence { .. }
             | Op::CommitGeneration { .. }
             | Op::SetLocks { .. }
             | Op::SetQuota { .. } => Vec::new(),

@@ -49,6 +49,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::AddBlock { ino, .. }
         | Op::ReserveGeneration { ino, .. }
         | Op::RenewGeneration { ino, .. }
+        | Op::RequestFence { ino }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. }

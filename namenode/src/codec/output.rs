@@ -48,6 +48,8 @@ pub enum Sent {
     OrderDelete,
     /// End the pipelines of replicas.
     OrderFence,
+    /// The same for replicas with a given checksum.
+    OrderConditionalFence,
     /// Sync all replicas.
     Sync,
     /// The partitions that a DataNode is to serve.
@@ -103,6 +105,7 @@ impl Outputs {
         let optional = [
             ("tell_partitions", 3, Sent::Partitions),
             ("order_fence", 2, Sent::OrderFence),
+            ("order_conditional_fence", 2, Sent::OrderConditionalFence),
             ("request_sync", 2, Sent::Sync),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
@@ -282,6 +285,9 @@ pub(crate) fn message_for(
             blocks: decode(blocks)?,
         }),
         (Sent::OrderFence, [_, blocks]) => order(Order::Fence {
+            blocks: decode(blocks)?,
+        }),
+        (Sent::OrderConditionalFence, [_, blocks]) => order(Order::FenceIfEqual {
             blocks: decode(blocks)?,
         }),
         (Sent::OrderShorten, [_, replicas]) => order(Order::Shorten {

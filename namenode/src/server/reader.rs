@@ -736,6 +736,14 @@ impl Reader {
                 ToNameNode::Coding { id, task, state } => {
                     self.coding(node, id, task, &state).await?
                 }
+                ToNameNode::ReplicaChecksum {
+                    block,
+                    generation,
+                    checksum,
+                } => {
+                    let report = [block.0, generation.0, checksum.into()];
+                    self.replica_checksum(node, report).await?
+                }
                 ToNameNode::Stripes { stripes } => self.stripes(node, &stripes).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }

@@ -803,6 +803,12 @@ pub enum Op {
         /// The code, which may stand for replicas, or `None` to inherit it.
         code: Option<super::ErasureCode>,
     },
+    /// The writer has given up an overwrite, which may have reached only some replicas. Needs the write lease. Answer:
+    /// [`Answer::Done`].
+    RequestFence {
+        /// The file.
+        ino: Ino,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

@@ -346,6 +346,15 @@ pub enum ToNameNode {
         /// The stripes, as their labels describe them.
         stripes: Vec<Stripe>,
     },
+    /// A replica did not adopt the generation of a [`ConditionalFence`].
+    ReplicaChecksum {
+        /// The block.
+        block: BlockId,
+        /// The generation in the order.
+        generation: Generation,
+        /// The checksum of the replica, up to the length in the order.
+        checksum: u32,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -650,6 +659,29 @@ pub enum Order {
         /// The stripe. For encoding, the locations are those to write to.
         located: LocatedStripe,
     },
+    /// Like [`Order::Fence`], for replicas with the expected contents. The others are reported with
+    /// [`ToNameNode::ReplicaChecksum`].
+    FenceIfEqual {
+        /// The blocks.
+        blocks: Vec<ConditionalFence>,
+    },
+}
+
+/// A block of an [`Order::FenceIfEqual`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConditionalFence {
+    /// The block.
+    pub block: BlockId,
+    /// The generation to adopt.
+    pub generation: Generation,
+    /// The generation that the replica must have at least.
+    pub committed: Generation,
+    /// Committed length, bytes.
+    pub length: u64,
+    /// The checksum that the replica must have. `None` only asks for it.
+    pub checksum: Option<u32>,
+    /// Replicas differ, so this one must be read and verified before it outdates the others.
+    pub verify: bool,
 }
 
 impl Message for ToNameNode {

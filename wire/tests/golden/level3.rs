@@ -183,6 +183,32 @@ fn stripes(book: &mut Book) {
             order: Order::Code { id, task, located },
         },
     );
+    book.op("request_fence", Op::RequestFence { ino: Ino(9) });
+    let fence = boomfs_wire::ConditionalFence {
+        block,
+        generation: Generation(7),
+        committed: generation,
+        length: 5,
+        checksum: Some(6),
+        verify: true,
+    };
+    book.add(
+        "order_fence_if_equal",
+        &FromNameNode::Order {
+            ballot: 3,
+            order: Order::FenceIfEqual {
+                blocks: vec![fence],
+            },
+        },
+    );
+    book.add(
+        "replica_checksum",
+        &ToNameNode::ReplicaChecksum {
+            block,
+            generation,
+            checksum: 6,
+        },
+    );
     let cluster = boomfs_wire::ClusterId(1);
     book.add(
         "read_coded",

@@ -5,7 +5,6 @@ use crate::blocks::sync::{SyncStatus, sync_blocks};
 use crate::blocks::unsynced::Unsynced;
 use crate::error::Error;
 use crate::files::writer::shared::{Sender, Writer};
-use crate::files::writer::state::Block;
 use crate::limits;
 use boomfs_io::Boxed;
 use boomfs_wire::LocatedBlock;
@@ -145,10 +144,12 @@ impl Writer {
         if self.has_lease() {
             let deadline = self.deadline();
             self.close_pipelines(&mut sender, u64::MAX).await;
-            let is_overwritten = |block: &Block| !block.overwrites.is_empty();
-            if result.is_ok() && self.state().blocks.values().any(is_overwritten) {
+            if result.is_ok() && self.state().may_diverge() {
                 result = self.sync(&mut sender).await;
                 self.close_pipelines(&mut sender, u64::MAX).await;
+            }
+            if self.state().may_diverge() {
+                self.request_fence(deadline).await;
             }
             // Acknowledged data is committed even if other data was lost.
             let last = self.submit_commit(true).await;

@@ -12,6 +12,7 @@ use crate::limits;
 use crate::retry::{Deadline, nanos};
 use boomfs_wire::{BlockId, LocatedBlock, NodeAddr, Op, errno};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// Why a packet was not stored.
 pub(super) enum SendError {
@@ -93,6 +94,20 @@ impl Writer {
         pipeline.reserved = reserved.map(|reserved| (self.io.mono_ns(), reserved));
         committed?;
         Ok(sent?)
+    }
+
+    /// Leaves overwrites that no new generation covers to the NameNode. The command runs before the release of the
+    /// lease, and a session that ends first has the same effect.
+    pub(super) async fn request_fence(&self, deadline: Deadline) {
+        let (ino, session) = (self.ino, Arc::clone(&self.meta.session));
+        let op = Op::RequestFence { ino };
+        let submitted = session.submit(&self.caller, op, Some(self.epoch), deadline);
+        let submitted = submitted.await;
+        boomfs_io::spawn(async move {
+            if let Err(error) = async { session.answer(submitted?).await }.await {
+                tracing::warn!(%ino, "cannot have the replicas compared after a failed write: {error}");
+            }
+        });
     }
 
     /// A quota must not fail data that the DataNodes have accepted. `None` if the NameNodes cannot exempt it yet.

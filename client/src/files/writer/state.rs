@@ -92,6 +92,8 @@ pub struct WriterState {
     pub failed: Option<Error>,
     /// The failure discarded buffered data.
     pub has_dropped: bool,
+    /// It discarded an overwrite that was in flight.
+    pub has_dropped_overwrite: bool,
     pub blocks: BTreeMap<u64, Block>,
     /// `blocks` lists every block of the file.
     pub complete: bool,
@@ -271,6 +273,12 @@ impl WriterState {
         block.is_some_and(|block| !block.overwrites.is_empty())
     }
 
+    /// Whether ending now could leave replicas of one generation with different contents.
+    pub fn may_diverge(&self) -> bool {
+        let mut blocks = self.blocks.values();
+        self.has_dropped_overwrite || blocks.any(|block| !block.overwrites.is_empty())
+    }
+
     /// A block's last overwrites, except those that a truncation or a packet in flight may have replaced.
     pub fn verifiable_overwrites(&self, block_start: u64) -> Vec<Overwrite> {
         let Some(block) = self.blocks.get(&block_start) else {
@@ -301,6 +309,12 @@ impl WriterState {
     pub fn fail(&mut self, error: &Error) {
         self.failed.get_or_insert_with(|| error.clone());
         self.has_dropped |= !self.dirty.is_empty() || !self.sending.is_empty();
+        let overwrites = |(offset, _): &(u64, Bytes)| {
+            let start = self.block_start(*offset);
+            let block = self.blocks.get(&start);
+            block.is_some_and(|block| offset - start < block.at.length)
+        };
+        self.has_dropped_overwrite |= self.sending.iter().flatten().any(overwrites);
         self.dirty.clear();
         self.size = self.acked_size;
         self.tail = Tail::default();

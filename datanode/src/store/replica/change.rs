@@ -381,6 +381,12 @@ impl Replica {
         Ok(token)
     }
 
+    /// Waits for a write in progress, and refuses further ones from its pipeline.
+    pub async fn end_pipeline(&self) {
+        let _alone = self.gate.write().await;
+        lock(&self.meta).token = self.shared.token();
+    }
+
     /// Validates a new pipeline and returns its starting length.
     fn admits(
         &self,

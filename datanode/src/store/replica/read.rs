@@ -6,6 +6,7 @@ use crate::metrics::{add, count};
 use crate::mutex::lock;
 use crate::store::layout::{
     CHUNK64, HEADER_LEN, Header, Parsed, chunk_len, chunk_start, chunks_of, decode_slots,
+    encode_slots,
 };
 use crate::store::sparse::is_zero;
 use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, PART_GENERATION, Seek};
@@ -184,6 +185,26 @@ impl Replica {
         let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
         let zeros = crc32c::crc32c(&[0; CHUNK]);
         Ok(crcs.iter().filter(|crc| **crc == zeros).count() as u64 * CHUNK64)
+    }
+
+    /// A checksum of the first `end` bytes, for comparing replicas. Of the data, it reads only a last partial chunk.
+    pub async fn checksum(&self, generation: Generation, end: u64) -> Res<u32> {
+        let _shared = self.gate.read().await;
+        let length = self.length_of(generation)?;
+        if length < end {
+            let why = format!("block {}: the replica ends before byte {end}", self.block);
+            return Err(fail(ESTALE, why));
+        }
+        let whole = chunks_of(end - end % CHUNK64);
+        let crcs = self.checksums(0, whole).await;
+        let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
+        let mut rest = Vec::new();
+        if !end.is_multiple_of(CHUNK64) {
+            rest = self.fetch_verified(whole, whole + 1, length).await?.0;
+            rest.truncate(chunk_len(whole, end));
+        }
+        let checksum = crc32c::crc32c(&encode_slots(&crcs));
+        Ok(crc32c::crc32c_append(checksum, &rest))
     }
 
     /// Whole chunks that cover a range, verified.

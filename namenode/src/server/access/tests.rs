@@ -104,7 +104,7 @@ fn each_operation_needs_its_privilege() {
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
              AddBlock CopyBlock ReserveGeneration RenewGeneration CommitGeneration Commit CommitSparse Punch \
              SetReplication SetErasureCode UnshareBlock ReplaceBlock CloneBlocks HoldSnapshot CloneInode CloneUnnamed \
-             AttachDirectory RestoreInode",
+             AttachDirectory RestoreInode RequestFence",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
         (

@@ -92,6 +92,16 @@ impl Reader {
         self.queue_load(event, row).await
     }
 
+    pub(super) async fn replica_checksum(
+        &mut self,
+        node: u64,
+        report: [u64; 3],
+    ) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id).uint(node).ints(report);
+        self.queue_load("reports_checksum", row).await
+    }
+
     pub(super) async fn positions(
         &mut self,
         node: u64,

@@ -61,7 +61,8 @@ fn the_lease_ends_with_its_session_and_the_next_writer_goes_on() {
     let mut b = c.client("bb");
     let f = file(&mut c, &mut a);
     let block = written(&mut c, &mut a, f, 0, 100).block;
-    for _ in 0..4 {
+    // The session expires after 10 s. The writer then waits 15 s for a fence that no DataNode answers.
+    for _ in 0..9 {
         assert_eq!(c.err(&mut b, acquire(f)), "EAGAIN");
         c.pass(3);
         c.renew(&b, &[]);
@@ -74,10 +75,10 @@ fn the_lease_ends_with_its_session_and_the_next_writer_goes_on() {
     let reserved = added(&mut c, &mut b, reserve(f, block));
     assert_eq!(
         (reserved.generation, sorted(reserved.nodes)),
-        (2, nodes.clone())
+        (3, nodes.clone())
     );
-    c.ok(&mut b, adopt(f, block, 2, &nodes));
-    assert_eq!(c.attr(&mut b, commit(f, 150, &[(block, 2, 150)])).size, 150);
+    c.ok(&mut b, adopt(f, block, 3, &nodes));
+    assert_eq!(c.attr(&mut b, commit(f, 150, &[(block, 3, 150)])).size, 150);
     // The first writer has a new session and knows nothing of it.
     let mut again = c.client("ccc");
     assert_eq!(c.err(&mut again, commit(f, 120, &[(block, 1, 120)])), "EIO");
