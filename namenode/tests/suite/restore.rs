@@ -83,6 +83,25 @@ fn finish(force: bool) -> Command {
     cmd("finish_restore", 0, "", [b(force)])
 }
 
+/// Fencing would cut the replicas to the length in the backup, and a later backup may need the rest.
+#[test]
+fn a_file_that_was_open_is_fenced_only_after_the_review() {
+    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (ino, block) = file(&mut c, &mut a, "f");
+    c.attr(&mut a, cmd("acquire", ino, "", []));
+    restore(&mut c, AGE);
+    returns(&mut c, &nodes[0], &[(block, 1, 500)]);
+    lists(&mut c, &nodes[0], &[]);
+    c.pass(2);
+    let mut a = c.client("later");
+    pass(&mut c, &a, &nodes, 5);
+    assert_eq!(c.column("unfenced_file", 0), [ino]);
+    assert_eq!(c.column("block_fence", 1), [0; 0]);
+    c.ok(&mut a, finish(false));
+    pass(&mut c, &a, &nodes, 5);
+    assert_eq!(c.column("block_fence", 1), [block]);
+}
+
 #[test]
 fn no_id_or_generation_is_assigned_again() {
     let (mut c, mut a, nodes) = cluster(1, 1);
