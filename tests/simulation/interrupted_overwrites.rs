@@ -1,4 +1,4 @@
-//! An overwrite reaches only the first DataNode of its pipeline, and its writer does not complete it (S46).
+//! An overwrite reaches only the first DataNode of its pipeline, and its writer does not complete it.
 
 use crate::cluster::{BLOCK, Cluster, until};
 use crate::model_client::{User, pattern};
@@ -87,6 +87,7 @@ async fn await_rows(user: &User, query: &str, count: usize) -> Result<()> {
 
 const UNFENCED: &str = "? unfenced_file(F, _);";
 
+/// S46.
 #[test]
 fn replicas_become_equal_after_the_writer_has_given_up() -> Result<()> {
     for at in [7, BLOCK + 9_000, LENGTH - 100] {
@@ -102,6 +103,7 @@ fn replicas_become_equal_after_the_writer_has_given_up() -> Result<()> {
     Ok(())
 }
 
+/// S46.
 #[test]
 fn the_next_writer_waits_until_the_replicas_of_a_crashed_one_are_equal() -> Result<()> {
     let world = World::new(32);
@@ -120,6 +122,7 @@ fn the_next_writer_waits_until_the_replicas_of_a_crashed_one_are_equal() -> Resu
     })
 }
 
+/// S46.
 #[test]
 fn a_snapshot_has_equal_replicas_after_the_writer_has_crashed() -> Result<()> {
     let world = World::new(33);
