@@ -129,6 +129,14 @@ fn a_silent_datanode_delays_the_fence_and_is_then_left_out() {
     assert_eq!(f.generation(), i(3));
 }
 
+/// The timers of a server drift apart, so the one that repeats orders usually fires alone.
+#[test]
+fn a_lost_order_is_repeated() {
+    let mut f = Fenced::start();
+    f.c.feed("every_second", vec![i(f.c.wall)]);
+    assert_eq!(f.order(), f.fence(2, none(), false));
+}
+
 #[test]
 fn a_finish_from_before_the_last_choice_has_no_effect() {
     let mut f = Fenced::start();
