@@ -707,18 +707,18 @@ impl Reader {
                     run,
                     opened,
                     durable,
-                } => self.journal_position(node, [run, opened, durable]).await?,
+                } => {
+                    let report = [run, opened, durable];
+                    self.numbers("reports_position", node, report).await?
+                }
                 ToNameNode::Vitals {
                     disk_wait_ns,
                     disk_latency_ns,
                     transfer_rate,
                     link_rate,
                 } => {
-                    self.vitals(
-                        node,
-                        [disk_wait_ns, disk_latency_ns, transfer_rate, link_rate],
-                    )
-                    .await?
+                    let report = [disk_wait_ns, disk_latency_ns, transfer_rate, link_rate];
+                    self.numbers("reports_vitals", node, report).await?
                 }
                 ToNameNode::Copying { copies } => self.copies(node, &copies).await?,
                 ToNameNode::Flushed { number } => {
@@ -742,7 +742,7 @@ impl Reader {
                     checksum,
                 } => {
                     let report = [block.0, generation.0, checksum.into()];
-                    self.replica_checksum(node, report).await?
+                    self.numbers("reports_checksum", node, report).await?
                 }
                 ToNameNode::Stripes { stripes } => self.stripes(node, &stripes).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),

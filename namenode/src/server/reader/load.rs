@@ -50,20 +50,16 @@ impl Reader {
         self.queue_load("reports_throughput", row).await
     }
 
-    pub(super) async fn journal_position(
+    /// A report that is one list of numbers.
+    pub(super) async fn numbers<const N: usize>(
         &mut self,
+        event: &str,
         node: u64,
-        report: [u64; 3],
+        report: [u64; N],
     ) -> Result<(), Disconnect> {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(node).ints(report);
-        self.queue_load("reports_position", row).await
-    }
-
-    pub(super) async fn vitals(&mut self, node: u64, vitals: [u64; 4]) -> Result<(), Disconnect> {
-        let mut row = Packer::new();
-        row.conn(self.conn.id).uint(node).ints(vitals);
-        self.queue_load("reports_vitals", row).await
+        self.queue_load(event, row).await
     }
 
     pub(super) async fn copies(
@@ -90,16 +86,6 @@ impl Reader {
         let mut row = Packer::new();
         row.conn(self.conn.id).uint(peer).uint(number);
         self.queue_load(event, row).await
-    }
-
-    pub(super) async fn replica_checksum(
-        &mut self,
-        node: u64,
-        report: [u64; 3],
-    ) -> Result<(), Disconnect> {
-        let mut row = Packer::new();
-        row.conn(self.conn.id).uint(node).ints(report);
-        self.queue_load("reports_checksum", row).await
     }
 
     pub(super) async fn positions(
