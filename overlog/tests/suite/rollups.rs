@@ -147,6 +147,19 @@ fn a_sum_lags_only_if_its_values_are_small() {
 }
 
 #[test]
+fn a_view_lags_only_if_its_assignments_cannot_fail() {
+    let lags = |value: &str| {
+        let view = "view scaled(Id: int, Value: int) kept;";
+        let rule = format!("scaled(Id, Value) :- item(Id, Node, Size), Value := {value};");
+        let program = program(&format!("{FOREST} {view} {rule}"));
+        late_views(&program).contains_key(&program.find("scaled").unwrap())
+    };
+    assert!(lags("Size % 64 - Node % 64 + 1") && lags("Size > Node ? Size : Node"));
+    assert!(!lags("Size - Node") && !lags("Size % Node"));
+    assert!(!lags("Size > Node ? Size + 1 : Node") && !lags("Size + 1 > Node ? Size : Node"));
+}
+
+#[test]
 fn other_kept_views_cannot_read_the_closure() {
     for (from, to) in [
         ("sum<Size>", "max<Size>"),
