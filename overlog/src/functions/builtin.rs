@@ -183,7 +183,9 @@ fn numbers() -> Vec<Function> {
         Function::new("shr", &[Int, Int], Int, |a| {
             shift("shr", a, i64::checked_shr)
         }),
-        Function::new("hash", &[Any], Int, |a| Ok(Value::Int(hash(a)))),
+        Function::new("hash", &[Any], Int, |a| {
+            Ok(Value::Int(fast::hash_of(Row::new(a).as_bytes())))
+        }),
         Function::new("floor", &[Float], Int, |a| {
             round_to_int("floor", a, f64::floor)
         }),
@@ -368,13 +370,4 @@ fn round_to_int(name: &str, args: &[Value], op: fn(f64) -> f64) -> Outcome {
             Value::float(*x)
         )))
     }
-}
-
-/// FNV-1a, 64 bits, of the packed value, without the sign bit: the same on every node and in every version.
-fn hash(args: &[Value]) -> i64 {
-    let mut state: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in Row::new(args).as_bytes() {
-        state = (state ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    }
-    i64::try_from(state & (u64::MAX >> 1)).unwrap_or(0)
 }

@@ -33,6 +33,7 @@ pub fn of(name: &str) -> Option<Fast> {
         "put" => put,
         "sort" | "unique" => at_most_one,
         "int" => int,
+        "hash" => hash,
         "min" => min,
         "max" => max,
         "band" => band,
@@ -184,6 +185,20 @@ fn at_most_one<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
 fn int<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     let [x] = args else { return None };
     x.int().map(Ev::Int)
+}
+
+fn hash<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
+    let [x] = args else { return None };
+    Some(Ev::Int(x.with(hash_of)))
+}
+
+/// FNV-1a, 64 bits, of a packed value, without the sign bit: the same on every node and in every version.
+pub(super) fn hash_of(value: &[u8]) -> i64 {
+    let mut state: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in value {
+        state = (state ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    }
+    i64::try_from(state & (u64::MAX >> 1)).unwrap_or(0)
 }
 
 fn min<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
