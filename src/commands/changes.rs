@@ -131,8 +131,8 @@ async fn status(client: &Client, as_json: bool) -> anyhow::Result<()> {
     if settings.enabled {
         let open = async |start| client.changes(&start, ChangeFilter::default()).await;
         cursor = Some(open(ChangeStart::Now).await?.cursor().to_string());
-        let first = open(ChangeStart::Oldest).await?.next().await?;
-        oldest_ns = first.map(|record| record.time_ns);
+        let oldest = open(ChangeStart::Oldest).await?;
+        oldest_ns = oldest.peek().map(|record| record.time_ns);
     }
     if as_json {
         return output::json(&json!({

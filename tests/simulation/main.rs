@@ -4,6 +4,7 @@
 
 mod backpressure;
 mod call_pairs;
+mod change_log;
 mod checkpoint_transfer;
 mod client_crashes;
 mod clocks;

@@ -2,7 +2,9 @@
 
 use crate::client::layer::Client;
 use crate::error::{Error, unexpected};
-use boomfs_wire::{Answer, Caller, ChangeFilter, ChangePosition, ChangeRecord, ReadOp, errno};
+use boomfs_wire::{
+    Answer, Caller, ChangeFilter, ChangePage, ChangePosition, ChangeRecord, ReadOp, errno,
+};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::str::FromStr;
@@ -12,6 +14,9 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(100);
 /// While a reader follows the log, it turns to the other partitions after this many pages of one.
 const PAGES_PER_ROUND: usize = 64;
+/// A full log loses its oldest records every second. A reader that starts there fetches this many pages before it
+/// returns a record, which puts it ahead of the expiry.
+const READ_AHEAD_PAGES: usize = 16;
 
 /// A point in the change log, with a position for each partition. Its text can be stored and parsed again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +55,7 @@ impl FromStr for ChangeCursor {
 /// Where to start reading the change log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ChangeStart {
-    /// At the oldest record that has not expired.
+    /// At the oldest record that has not expired when the first one is returned.
     #[default]
     Oldest,
     /// After the changes that have been made so far.
@@ -69,6 +74,8 @@ struct Source {
     next: ChangePosition,
     /// The partition is newer than the cursor, so none of its records may have expired.
     needs_all: bool,
+    /// The pages fetched from the oldest record on, while the reader has returned nothing and can start over.
+    pages_from_oldest: Option<usize>,
     /// The last slot of the first round.
     last_slot: u64,
     pages_left: usize,
@@ -105,6 +112,7 @@ impl Source {
             records: VecDeque::new(),
             next: position(0),
             needs_all: false,
+            pages_from_oldest: None,
             last_slot,
             pages_left: usize::MAX,
             is_at_end: false,
@@ -112,21 +120,46 @@ impl Source {
         Ok((source, position(last_slot + 1)))
     }
 
-    /// Fetches until there is a record or the round ends.
-    async fn fill(&mut self, filter: &ChangeFilter) -> Result<(), Error> {
-        while self.records.is_empty() && !self.is_at_end && self.pages_left > 0 {
-            let op = ReadOp::Changes {
-                from: self.next,
-                needs_all: self.needs_all,
-                filter: filter.clone(),
+    async fn fetch(
+        &self,
+        from: ChangePosition,
+        filter: &ChangeFilter,
+    ) -> Result<ChangePage, Error> {
+        let op = ReadOp::Changes {
+            from,
+            needs_all: self.needs_all,
+            filter: filter.clone(),
+        };
+        match self.client.read(&Caller::CHECKED, op).await? {
+            Answer::Changes(page) => Ok(*page),
+            other => Err(unexpected("read the change log", &other)),
+        }
+    }
+
+    /// Fetches until there is a record and `read_ahead` pages from the oldest one on, or the round ends.
+    async fn fill(&mut self, filter: &ChangeFilter, read_ahead: usize) -> Result<(), Error> {
+        while !self.is_at_end
+            && self.pages_left > 0
+            && (self.records.is_empty() || self.pages_from_oldest.is_some_and(|n| n < read_ahead))
+        {
+            let page = match self.fetch(self.next, filter).await {
+                Err(e) if e.errno() == errno::ESTALE && self.pages_from_oldest > Some(0) => {
+                    let oldest = ChangePosition {
+                        log: self.next.log,
+                        ..ChangePosition::default()
+                    };
+                    let page = self.fetch(oldest, filter).await?;
+                    self.records.clear();
+                    self.pages_from_oldest = Some(0);
+                    page
+                }
+                page => page?,
             };
-            let page = match self.client.read(&Caller::CHECKED, op).await? {
-                Answer::Changes(page) => page,
-                other => return Err(unexpected("read the change log", &other)),
-            };
+            self.pages_from_oldest = self.pages_from_oldest.map(|pages| pages + 1);
             self.pages_left -= 1;
             self.is_at_end = page.is_end || page.next.slot > self.last_slot;
-            (self.records, self.next) = (page.records.into(), page.next);
+            self.records.extend(page.records);
+            self.next = page.next;
         }
         Ok(())
     }
@@ -176,7 +209,7 @@ impl Client {
                 .filter(|number| !reader.sources.contains_key(number));
             reader.removed = gone.copied().collect();
         }
-        reader.fill().await?;
+        reader.fill(0).await?;
         Ok(reader)
     }
 }
@@ -200,7 +233,7 @@ impl ChangeReader {
             let (mut source, end) =
                 opened.map_err(|e| blame(&partition.name(), scope.len() > 1, e))?;
             match start {
-                ChangeStart::Oldest => {}
+                ChangeStart::Oldest => source.pages_from_oldest = Some(0),
                 ChangeStart::Now => source.next = end,
                 ChangeStart::After(cursor) => match cursor.0.get(&partition.number) {
                     Some(next) if next.log == end.log && next.slot > end.slot => {
@@ -218,10 +251,10 @@ impl ChangeReader {
         Ok(())
     }
 
-    async fn fill(&mut self) -> Result<(), Error> {
+    async fn fill(&mut self, read_ahead: usize) -> Result<(), Error> {
         let is_partitioned = self.sources.len() > 1;
         for source in self.sources.values_mut() {
-            let filled = source.fill(&self.filter).await;
+            let filled = source.fill(&self.filter, read_ahead).await;
             filled.map_err(|error| blame(&source.name, is_partitioned, error))?;
         }
         Ok(())
@@ -233,11 +266,21 @@ impl ChangeReader {
     /// # Errors
     /// ESTALE if the next records have expired or the log was restarted, and ENODATA if no NameNode has them.
     pub async fn next(&mut self) -> Result<Option<ChangeRecord>, Error> {
-        self.fill().await?;
+        self.fill(READ_AHEAD_PAGES).await?;
+        for source in self.sources.values_mut() {
+            source.pages_from_oldest = None;
+        }
         let queues = self.sources.values_mut().map(|source| &mut source.records);
         let queues = queues.filter(|records| !records.is_empty());
         let oldest = queues.min_by_key(|records| records.front().map(|record| record.time_ns));
         Ok(oldest.and_then(VecDeque::pop_front))
+    }
+
+    /// The earliest record that has been fetched and not returned. In a new reader, that is its first one.
+    pub fn peek(&self) -> Option<&ChangeRecord> {
+        let sources = self.sources.values();
+        let fronts = sources.filter_map(|source| source.records.front());
+        fronts.min_by_key(|record| record.time_ns)
     }
 
     /// Pauses briefly if it has caught up, and lets [`ChangeReader::next`] look for later changes.
