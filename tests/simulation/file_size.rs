@@ -156,6 +156,8 @@ async fn append_under_faults(world: &World) -> Result<u64> {
     let recall = async {
         while !is_over.get() {
             pause(400).await;
+            // The lookup commits a delegated create. Until then, only the writer knows the inode.
+            let file = other.lookup(&ROOT, &child(dir, "f"), false).await?.ino;
             other.open_write(&ROOT, file).await?.close().await?;
         }
         Ok(())
