@@ -1,11 +1,12 @@
-//! Prints how long each search needs to find each mutant of the Paxos rules, as a Markdown table.
+//! Prints the executions and the time that each search needs to find each mutant of the Paxos rules, as a Markdown table.
 //!
-//! Usage: `paxos_mutants SECONDS [PART OF A NAME]`. Each search of each mutant gets that much time.
+//! Usage: `paxos_mutants SECONDS [PART_OF_A_NAME [STRATEGY...]]`. Each search of each mutant gets that much time.
 #![allow(clippy::disallowed_methods)] // It reads the rules from disk.
 
 #[path = "../../namenode/tests/suite/paxos_mutants.rs"]
 mod mutants;
 
+use mutants::Mutant;
 use overlog_analysis::{Bounds, Model, Search, Setup, Strategy, files, search};
 use std::error::Error;
 use std::path::Path;
@@ -19,8 +20,37 @@ const FOLDERS: [&str; 4] = [
 ];
 const INVARIANTS: &str = "namenode/tests/suite/paxos_invariants.olg";
 
+/// Mutants that had no part in the design of the searches.
+const UNSEEN: [Mutant; 5] = [
+    Mutant {
+        name: "unseen: a new leader replaces recovered votes with no-ops",
+        from: "proposal(Ballot, Slot, Vote[1]) :- to_recover",
+        to: "proposal(Ballot, Slot, [0 * size(Vote), []]) :- to_recover",
+    },
+    Mutant {
+        name: "unseen: a prepare does not raise the promise",
+        from: "promised(Before), Ballot > Before;",
+        to: "promised(Before), Ballot > Before, notin valid_prepare(_);",
+    },
+    Mutant {
+        name: "unseen: a promise omits the first open slot",
+        from: "From := max(Low - 1, Commit)",
+        to: "From := max(Low - 1, Commit) + 1",
+    },
+    Mutant {
+        name: "unseen: a learner commits across a gap",
+        from: "commit_index(Commit), Slot == Commit + 1;",
+        to: "commit_index(Commit), Slot > Commit;",
+    },
+    Mutant {
+        name: "unseen: an acceptor keeps its first vote",
+        from: "highest_ballot(Ballot), me(_), commit_index(Commit), Slot > Commit,",
+        to: "highest_ballot(Ballot), me(_), notin accepted(Slot), commit_index(Commit), Slot > Commit,",
+    },
+];
+
 /// Copies the rules with a mutation. Returns whether it affects leases, which `core.olg` omits.
-fn copy(to: &Path, mutant: &mutants::Mutant) -> std::io::Result<bool> {
+fn copy(to: &Path, mutant: &Mutant) -> std::io::Result<bool> {
     let mut affects_leases = mutant.from.contains("Mono");
     for folder in FOLDERS {
         std::fs::create_dir_all(to.join(folder))?;
@@ -77,15 +107,26 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let time = Duration::from_secs_f64(
         args.next()
-            .ok_or("usage: paxos_mutants SECONDS [NAME]")?
+            .ok_or("usage: paxos_mutants SECONDS [NAME [STRATEGY...]]")?
             .parse()?,
     );
     let only = args.next().unwrap_or_default();
     let folder = std::env::temp_dir().join(format!("paxos-mutants-{}", std::process::id()));
-    println!("| Mutant | Faults | Exhaustive | Lineage | Random |\n|---|---|---|---|---|");
-    for (_, mutant) in mutants::MUTANTS
-        .iter()
-        .filter(|(_, mutant)| mutant.name.contains(&only))
+    let named = Vec::from_iter(args);
+    let mut strategies = vec![
+        Strategy::Exhaustive,
+        Strategy::Lineage,
+        Strategy::Random,
+        Strategy::Mixed,
+    ];
+    strategies.retain(|strategy| named.is_empty() || named.iter().any(|n| n == strategy.name()));
+    let titles = Vec::from_iter(strategies.iter().map(|strategy| strategy.name()));
+    println!("| Mutant | Faults | {} |", titles.join(" | "));
+    println!("|---|---|{}", "---|".repeat(titles.len()));
+    let all = mutants::MUTANTS.iter().map(|(_, mutant)| mutant);
+    for mutant in all
+        .chain(&UNSEEN)
+        .filter(|mutant| mutant.name.contains(&only))
     {
         let (names, bounds) = scenario(copy(&folder, mutant)?);
         let mut setup = Setup::default();
@@ -94,12 +135,16 @@ fn main() -> Result<(), Box<dyn Error>> {
             setup.files.push(files::read(&folder.join(name))?);
         }
         let (mut cells, mut faults) = (Vec::new(), None);
-        for strategy in [Strategy::Exhaustive, Strategy::Lineage, Strategy::Random] {
-            let mut settings = Search::new(strategy, bounds.clone());
+        for strategy in &strategies {
+            let mut settings = Search::new(*strategy, bounds.clone());
             (settings.time, settings.executions) = (time, None);
             let report = search(&Model::load(&setup)?, &settings, &mut |_| {})?;
             cells.push(match &report.counterexample {
-                Some(_) => format!("{:.2} s", report.elapsed.as_secs_f64()),
+                Some(_) => format!(
+                    "{}, {:.1} s",
+                    report.executions,
+                    report.elapsed.as_secs_f64()
+                ),
                 None => "missed".to_owned(),
             });
             faults = faults.or(report.counterexample.map(|found| found.faults.join(", ")));

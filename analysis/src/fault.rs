@@ -201,7 +201,7 @@ impl Bounds {
     pub(crate) fn allows(&self, fault: Fault) -> bool {
         let in_time =
             matches!(fault, Fault::Input(_) | Fault::Crash(..)) || fault.round() < self.eff;
-        in_time && self.limit(fault) != Some(0)
+        in_time && self.has_budget(&[], fault)
     }
 
     /// Whether one more fault fits the limits.

@@ -59,7 +59,7 @@ pub struct Report {
     /// The rules that failed in the fault-free execution.
     pub warnings: Vec<String>,
     pub(crate) bounds: Bounds,
-    strategy: Strategy,
+    pub(crate) strategy: Strategy,
     files: Vec<String>,
     nodes: Vec<String>,
 }
@@ -87,7 +87,10 @@ impl Report {
             counterexample: None,
             warnings: Vec::new(),
             bounds: settings.bounds.clone(),
-            strategy: settings.strategy,
+            strategy: match settings.strategy {
+                Strategy::Mixed => Strategy::Lineage,
+                other => other,
+            },
             files: model
                 .setup
                 .files

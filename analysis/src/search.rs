@@ -1,18 +1,25 @@
 //! Searches for an execution that violates a specification.
 
 mod exhaustive;
+mod goals;
 mod lineage;
 mod random;
 mod sat;
 
 use crate::error::{Result, invalid};
-use crate::eval::{Logic, Mode};
 use crate::fault::{Bounds, MAX_ROUND, Schedule};
 use crate::model::{Kind, Model};
 use crate::report::{Counterexample, Report, Verdict};
 use crate::searcher::{End, PROGRESS, Searcher};
-use crate::settings::{Search, Strategy};
+use crate::settings::{Search, Stop, Strategy};
+use goals::GoalSearch;
+use lineage::SolverSearch;
+use random::RandomSearch;
 use std::time::{Duration, Instant};
+
+/// While other searches take turns with the solver, it gets one execution in this many, because each of its own costs
+/// as much as dozens of plain ones.
+const SOLVER_INTERVAL: usize = 256;
 
 /// Searches for a counterexample, and passes a line to `progress` every few seconds.
 ///
@@ -36,11 +43,13 @@ pub fn search(model: &Model, settings: &Search, progress: &mut dyn FnMut(&str)) 
     if searcher.candidates.is_empty() {
         report.bounds.inputs = 0;
     }
-    let fault_free = searcher.execute(&mut Logic::new(Mode::Plain), &mut |_| false)?;
+    let Some(fault_free) = searcher.attempt_plain(&mut |_| false)? else {
+        (report.stopped, report.elapsed) = (Some(Stop::Time), searcher.began.elapsed());
+        return Ok(report);
+    };
+    // Each strategy starts with the fault-free execution, and counts it.
+    searcher.executions = 0;
     searcher.goals = matches!(model.kind, Kind::Dedalus(_)).then(|| fault_free.post.clone());
-    let is_violated = searcher
-        .violation(&fault_free, &mut Logic::new(Mode::Plain))
-        .is_some();
     let can_change = !searcher.candidates.is_empty() && bounds.inputs > 0;
     report.warnings.extend(
         model
@@ -49,13 +58,11 @@ pub fn search(model: &Model, settings: &Search, progress: &mut dyn FnMut(&str)) 
             .flat_map(|r| r.errors),
     );
     let end = match settings.strategy {
-        _ if is_violated => End::Found(Schedule::new()),
+        _ if searcher.is_violated(&fault_free) => End::Found(Schedule::new()),
         _ if fault_free.post.is_empty() && !model.can_fail() && !can_change => End::Vacuous,
-        Strategy::Lineage => searcher.lineage()?,
         Strategy::Exhaustive => searcher.exhaustive()?,
-        Strategy::Random => searcher.random()?,
+        _ => take_turns(&mut searcher, &mut report.strategy)?,
     };
-    // Each strategy starts with the fault-free execution, and counts it.
     (report.executions, report.states) = (searcher.executions.max(1), searcher.states);
     report.verdict = match end {
         End::Found(schedule) => {
@@ -73,6 +80,36 @@ pub fn search(model: &Model, settings: &Search, progress: &mut dyn FnMut(&str)) 
     };
     report.elapsed = searcher.began.elapsed();
     Ok(report)
+}
+
+/// Runs the solver until hypothetical rows overflow, and from then on lets the other searches take turns with it. Only
+/// the solver can finish. `used` is the strategy as far as it got.
+fn take_turns(searcher: &mut Searcher<'_>, used: &mut Strategy) -> Result<End> {
+    let (settings, strategy) = (searcher.settings, searcher.settings.strategy);
+    let mut solver = SolverSearch::new(settings);
+    let (mut goals, mut random) = (GoalSearch::new(), RandomSearch::new(settings.seed));
+    let mut turn = 0;
+    loop {
+        if let Some(stop) = searcher.spent() {
+            return Ok(End::Stopped(stop));
+        }
+        turn = (turn + 1) % SOLVER_INTERVAL;
+        let end = if strategy == Strategy::Random {
+            random.step(searcher)?
+        } else if solver.width > 0 || turn == 0 {
+            solver.step(searcher)?
+        } else if strategy == Strategy::Mixed && turn % 2 == 1 {
+            *used = strategy;
+            random.step(searcher)?
+        } else if goals.is_finished() {
+            solver.step(searcher)?
+        } else {
+            goals.step(searcher)?
+        };
+        if let Some(end) = end {
+            return Ok(end);
+        }
+    }
 }
 
 fn check(model: &Model, bounds: &Bounds) -> Result<()> {

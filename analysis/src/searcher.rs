@@ -54,14 +54,42 @@ impl Searcher<'_> {
         }
     }
 
-    pub(crate) fn execute(
-        &self,
-        logic: &mut Logic,
-        occurs: &mut dyn FnMut(Fault) -> bool,
-    ) -> Result<Outcome> {
+    fn execute(&self, logic: &mut Logic, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Outcome> {
         let mut execution = self.execution(logic, occurs);
         let state = execution.complete()?;
         execution.judge(&state)
+    }
+
+    /// Formulas for executions that are abandoned when the time budget is spent.
+    pub(crate) fn logic(&self, mode: Mode) -> Logic {
+        let mut logic = Logic::new(mode);
+        logic.deadline = self.began.checked_add(self.settings.time);
+        logic
+    }
+
+    /// Counts and runs an execution of the search. Returns `None` if it overflows or outlasts the time budget.
+    pub(crate) fn attempt(
+        &mut self,
+        logic: &mut Logic,
+        occurs: &mut dyn FnMut(Fault) -> bool,
+    ) -> Result<Option<Outcome>> {
+        self.executions += 1;
+        let outcome = self.execute(logic, occurs);
+        (!logic.is_abandoned()).then_some(outcome).transpose()
+    }
+
+    /// As [`Searcher::attempt`], without lineage.
+    pub(crate) fn attempt_plain(
+        &mut self,
+        occurs: &mut dyn FnMut(Fault) -> bool,
+    ) -> Result<Option<Outcome>> {
+        self.attempt(&mut self.logic(Mode::Plain), occurs)
+    }
+
+    /// Whether a plain execution violates the specification.
+    pub(crate) fn is_violated(&self, outcome: &Outcome) -> bool {
+        let logic = &mut Logic::new(Mode::Plain);
+        self.violation(outcome, logic).is_some()
     }
 
     /// The first violation that occurs in an execution.
@@ -71,7 +99,7 @@ impl Searcher<'_> {
             .map(|(violation, _)| violation)
     }
 
-    pub(crate) fn test(&self, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Option<Violation>> {
+    fn test(&self, occurs: &mut dyn FnMut(Fault) -> bool) -> Result<Option<Violation>> {
         let mut logic = Logic::new(Mode::Plain);
         let outcome = self.execute(&mut logic, occurs)?;
         Ok(self.violation(&outcome, &mut logic))

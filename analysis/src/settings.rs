@@ -12,6 +12,8 @@ pub enum Strategy {
     /// Tries every choice, and merges equal states.
     Exhaustive,
     Random,
+    /// Lineage search, which takes turns with random search if the lineage is too large to be exact.
+    Mixed,
 }
 
 impl Strategy {
@@ -21,6 +23,7 @@ impl Strategy {
             Strategy::Lineage => "lineage",
             Strategy::Exhaustive => "exhaustive",
             Strategy::Random => "random",
+            Strategy::Mixed => "mixed",
         }
     }
 }

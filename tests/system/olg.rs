@@ -131,19 +131,44 @@ fn the_prompt_reads_a_pipe_and_reports_errors() -> Result<()> {
 
 /// Searches the Paxos rules in the environment with one fault and one competing election.
 fn search_paxos(env: &TestEnv, options: &str) -> Result<Value> {
-    let bounds = "--nodes a,b,c --inputs 1 --faults 1 --search exhaustive --json";
+    let bounds = "--nodes a,b,c --inputs 1 --faults 1 --json";
     let ran = env.script(&format!(
         "'{BOOMFS}' olg ldfi examples/paxos/core.olg {options} {bounds}"
     ))?;
     serde_json::from_str(&ran.stdout).with_context(|| ran.to_string())
 }
 
+const PAXOS_SAFETY: &str = "namenode/tests/suite/paxos_invariants.olg examples/paxos/safety.olg \
+    --eot 16 --eff 10 --delays 1 --restarts 1 --partitions 1";
+
 #[test]
 fn the_paxos_rules_tolerate_any_one_fault() -> Result<()> {
-    let files = "namenode/tests/suite/paxos_invariants.olg examples/paxos/safety.olg";
-    let options = format!("{files} --eot 16 --eff 10 --delays 1 --restarts 1 --partitions 1");
-    let report = search_paxos(&with_examples()?, &options)?;
+    let env = with_examples()?;
+    let report = search_paxos(&env, &format!("{PAXOS_SAFETY} --search exhaustive"))?;
     ensure!(report["verdict"] == "exhausted", "{report}");
+    let report = search_paxos(&env, &format!("{PAXOS_SAFETY} --max-executions 1000"))?;
+    ensure!(report["stopped"] == "executions", "{report}");
+    Ok(())
+}
+
+#[test]
+fn lineage_search_finds_a_paxos_bug_that_needs_an_election_and_a_fault() -> Result<()> {
+    let env = with_examples()?;
+    let rules = env.path("namenode/rules/paxos/candidate.olg");
+    let (from, to) = ("[Slot, Vote] in Votes;", "[Slot, Vote] in Votes, Slot < 0;");
+    std::fs::write(&rules, std::fs::read_to_string(&rules)?.replace(from, to))?;
+    for (option, used) in [("--search lineage", "lineage"), ("", "mixed")] {
+        let report = search_paxos(
+            &env,
+            &format!("{PAXOS_SAFETY} --max-executions 2000 {option}"),
+        )?;
+        let count = |key: &str| report["counterexample"][key].as_array().map(Vec::len);
+        ensure!(
+            count("inputs") == Some(1) && count("faults") > Some(0),
+            "{report}"
+        );
+        ensure!(report["search"] == used, "{report}");
+    }
     Ok(())
 }
 
@@ -202,7 +227,7 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
     std::fs::write(&rules, std::fs::read_to_string(&rules)?.replace(from, to))?;
     let report = search_paxos(
         &env,
-        "examples/paxos/agreement.olg --eot 16 --eff 16 --losses 0 --partitions 1",
+        "examples/paxos/agreement.olg --eot 16 --eff 16 --losses 0 --partitions 1 --search exhaustive",
     )?;
     let found = &report["counterexample"];
     let first = |key: &str| found[key][0].as_str().unwrap_or_default().to_owned();

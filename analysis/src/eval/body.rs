@@ -91,6 +91,9 @@ impl<'a> Solver<'a> {
 
     /// Visits each binding of the terms, which are in evaluation order.
     fn solve(&mut self, terms: &[Term], bit: Bit, visit: Visit<'_, 'a>) {
+        if !self.logic.proceeds() {
+            return;
+        }
         let untracked = self.logic.width() == 0 && !self.logic.value(bit);
         if bit == Bit::FALSE || untracked && self.logic.pin(bit) == Bit::FALSE {
             return;

@@ -3,9 +3,12 @@
 use crate::fault::{Fault, Link};
 use hashbrown::HashMap;
 use std::ops::Not;
+use std::time::Instant;
 
-/// Beyond this many gates, an execution tracks no more hypothetical rows.
+/// Beyond this many gates, an execution with hypothetical rows is abandoned.
 const MAX_GATES: usize = 400_000;
+/// The steps of evaluation between readings of the clock.
+const CLOCK_STEPS: u32 = 1 << 12;
 
 /// A formula: the index of a gate, and in the lowest bit whether it is negated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,6 +81,10 @@ pub(crate) struct Logic {
     pub(crate) labels: Vec<Label>,
     /// The node and round being evaluated, for labels.
     pub(crate) place: String,
+    /// The execution is abandoned at this time.
+    pub(crate) deadline: Option<Instant>,
+    steps: u32,
+    is_late: bool,
 }
 
 impl Logic {
@@ -89,6 +96,9 @@ impl Logic {
             pins: Vec::new(),
             labels: Vec::new(),
             place: String::new(),
+            deadline: None,
+            steps: 0,
+            is_late: false,
         }
     }
 
@@ -105,7 +115,21 @@ impl Logic {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.gates.len() >= MAX_GATES
+        matches!(self.mode, Mode::Lineage(1..)) && self.gates.len() >= MAX_GATES
+    }
+
+    /// Whether rules have stopped deriving rows, so that the execution's results mean nothing.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_late || self.is_full()
+    }
+
+    /// Counts a step of evaluation, and returns whether the execution goes on.
+    pub(crate) fn proceeds(&mut self) -> bool {
+        self.steps = self.steps.wrapping_add(1);
+        if self.steps.is_multiple_of(CLOCK_STEPS) {
+            self.is_late = self.deadline.is_some_and(|at| Instant::now() >= at);
+        }
+        !self.is_abandoned()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -119,6 +143,57 @@ impl Logic {
     /// The formula's value in this execution.
     pub(crate) fn value(&self, bit: Bit) -> bool {
         self.gates.get(bit.index()).is_some_and(|(_, value)| *value) != bit.is_negated()
+    }
+
+    /// For each gate, whether one of these formulas depends on it.
+    pub(crate) fn support(&self, mut formulas: Vec<Bit>) -> Vec<bool> {
+        let mut needed = vec![false; self.len()];
+        while let Some(bit) = formulas.pop() {
+            let is_new = needed
+                .get_mut(bit.index())
+                .is_some_and(|seen| !std::mem::replace(seen, true));
+            if let (true, Gate::And(a, b)) = (is_new, self.gate(bit.index())) {
+                formulas.extend([a, b]);
+            }
+        }
+        needed
+    }
+
+    /// The faults that these formulas depend on, each with the positions of the formulas that it alone would change.
+    pub(crate) fn effects(&self, formulas: &[Bit]) -> Vec<(Fault, Vec<usize>)> {
+        let needed = self.support(formulas.to_vec());
+        let gates = || (self.gates.iter().enumerate().zip(&needed)).filter(|(_, needed)| **needed);
+        let faults = Vec::from_iter(gates().filter_map(|((at, (gate, _)), _)| match gate {
+            Gate::Fault(fault) => Some((at, *fault)),
+            _ => None,
+        }));
+        let all = |value: bool| if value { u64::MAX } else { 0 };
+        let read = |words: &[u64], bit: Bit| {
+            words.get(bit.index()).copied().unwrap_or(0) ^ all(bit.is_negated())
+        };
+        let mut effects = Vec::new();
+        // Each bit of a word is the gate's value with another fault inverted.
+        for chunk in faults.chunks(64) {
+            let mut words = vec![0; self.len()];
+            for ((at, (gate, value)), _) in gates() {
+                let word = match gate {
+                    Gate::And(a, b) => read(&words, *a) & read(&words, *b),
+                    _ => {
+                        let lane = chunk.iter().position(|(own, _)| *own == at);
+                        all(*value) ^ lane.map_or(0, |lane| 1 << lane)
+                    }
+                };
+                words.get_mut(at).into_iter().for_each(|slot| *slot = word);
+            }
+            for (lane, (_, fault)) in chunk.iter().enumerate() {
+                let changed = formulas
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, bit)| (read(&words, **bit) >> lane & 1 == 1) != self.value(**bit));
+                effects.push((*fault, changed.map(|(at, _)| at).collect()));
+            }
+        }
+        effects
     }
 
     fn push(&mut self, gate: Gate, value: bool) -> Bit {

@@ -176,6 +176,10 @@ impl World {
         self.0.get(id.0 as usize).cloned().unwrap_or_default()
     }
 
+    pub(crate) fn relations(&self) -> impl Iterator<Item = Rel> {
+        self.0.iter().cloned()
+    }
+
     pub(crate) fn set(&mut self, id: RelId, rows: Rel) {
         if let Some(slot) = self.0.get_mut(id.0 as usize) {
             *slot = rows;

@@ -76,6 +76,8 @@ pub(crate) struct Outcome {
     pub(crate) invariants: Rel,
     /// If it has a row, the execution does not count.
     pub(crate) discard: Rel,
+    /// The rows that the specification reads, or all final rows if there are only invariants.
+    pub(crate) read: Vec<Rel>,
 }
 
 impl Outcome {
@@ -155,6 +157,9 @@ impl Execution<'_> {
     pub(crate) fn complete(&mut self) -> Result<State> {
         let mut state = State::default();
         for phase in self.model.phases(self.bounds) {
+            if !self.logic.proceeds() {
+                break;
+            }
             self.advance(&mut state, phase)?;
         }
         Ok(state)
@@ -382,6 +387,7 @@ impl Execution<'_> {
         Ok(Outcome {
             pre: rows("pre"),
             post: rows("post"),
+            read: vec![rows("pre"), rows("post")],
             ..Outcome::default()
         })
     }

@@ -170,7 +170,9 @@ impl Execution<'_> {
         if memo.len() >= MEMO_RUNS {
             memo.clear();
         }
-        memo.insert(key, Rc::clone(&output));
+        if !self.logic.is_abandoned() {
+            memo.insert(key, Rc::clone(&output));
+        }
         Ok(output)
     }
 
@@ -253,6 +255,14 @@ impl Execution<'_> {
                 trace.extend(rows.map(|(row, bit)| (import.to, import.row(0, me, row), *bit)));
             }
         }
+        let read = match spec.imports.is_empty() {
+            true => Vec::from_iter(state.worlds.iter().flat_map(|world| world.relations())),
+            false => Vec::from_iter(spec.imports.iter().flat_map(|import| {
+                let finals = state.worlds.iter().filter(|_| !import.timed);
+                let finals = finals.map(|world| world.get(import.from));
+                finals.chain([state.trace.get(import.to)])
+            })),
+        };
         self.logic.place.clear();
         let (world, mut ran) = (spec.evaluate(trace, self.logic)?, RunOutput::default());
         spec.rules.check(&world, &mut ran);
@@ -275,6 +285,7 @@ impl Execution<'_> {
             post: rows("post"),
             fail: rows("fail"),
             discard: rows("discard"),
+            read,
             invariants: state.violations.union(&own, self.logic),
         })
     }

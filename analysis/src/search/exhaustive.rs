@@ -82,7 +82,7 @@ impl Searcher<'_> {
     }
 
     fn pass(&mut self, bounds: &Bounds) -> Result<End> {
-        let mut logic = Logic::new(Mode::Plain);
+        let mut logic = self.logic(Mode::Plain);
         let mut branches = vec![Branch::default()];
         let phases = self.model.phases(bounds);
         for phases in phases.chunk_by(|a, b| a.round().is_some() && a.round() == b.round()) {
@@ -122,6 +122,9 @@ impl Searcher<'_> {
             }
             self.executions += 1;
             let outcome = self.execution(&mut logic, &mut |_| false).judge(&state)?;
+            if logic.is_abandoned() {
+                return Ok(End::Stopped(Stop::Time));
+            }
             if self.violation(&outcome, &mut logic).is_some() {
                 return Ok(End::Found(chosen.into_iter().collect()));
             }
@@ -154,7 +157,7 @@ impl Searcher<'_> {
         phase: Phase,
         next: &mut Layer,
     ) -> Result<Option<Stop>> {
-        let (mut answers, mut logic) = (Vec::new(), Logic::new(Mode::Plain));
+        let (mut answers, mut logic) = (Vec::new(), self.logic(Mode::Plain));
         loop {
             if let Some(stop) = self.count_state() {
                 return Ok(Some(stop));

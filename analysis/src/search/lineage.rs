@@ -7,47 +7,66 @@
 
 use super::sat::{Answer, Sat};
 use crate::error::Result;
-use crate::eval::{Logic, Mode};
+use crate::eval::Mode;
 use crate::fault::Schedule;
 use crate::searcher::{End, Searcher};
+use crate::settings::Search;
 
-impl Searcher<'_> {
-    pub(super) fn lineage(&mut self) -> Result<End> {
-        let mut sat = Sat::new(&self.settings.bounds);
-        let mut schedule = Schedule::new();
-        let (mut expected, mut width) = (false, self.settings.width);
-        loop {
-            if let Some(stop) = self.spent() {
-                return Ok(End::Stopped(stop));
-            }
-            self.executions += 1;
-            // A predicted counterexample needs no lineage.
-            if expected && self.test(&mut |fault| schedule.contains(&fault))?.is_some() {
-                return Ok(End::Found(schedule));
-            }
-            let mut logic = Logic::new(Mode::Lineage(width));
-            let outcome = self.execute(&mut logic, &mut |fault| schedule.contains(&fault))?;
-            let violations = outcome.violations(self.goals.as_ref(), &mut logic);
-            let violated = logic.any(violations.into_iter().map(|(_, bit)| bit));
-            if logic.value(violated) {
-                return Ok(End::Found(schedule));
-            }
-            if logic.is_full() && width > 0 {
-                // Hypothetical rows multiply in this program. Without them, formulas are small but cover less.
-                width = 0;
-                continue;
-            }
-            let predicted = sat.learn(&logic, violated);
-            let mut answer = sat.smallest(Some(predicted), &mut || self.spent());
-            expected = matches!(answer, Answer::Schedule(_));
-            if let Answer::None = answer {
-                answer = sat.smallest(None, &mut || self.spent());
-            }
-            schedule = match answer {
-                Answer::Schedule(next) => next,
-                Answer::None => return Ok(End::Complete),
-                Answer::Stopped(stop) => return Ok(End::Stopped(stop)),
-            };
+pub(super) struct SolverSearch<'a> {
+    sat: Sat<'a>,
+    next: Schedule,
+    /// The solver predicts that the next schedule is a counterexample.
+    is_expected: bool,
+    /// The hypothetical rows to track in a relation.
+    pub(super) width: usize,
+}
+
+impl<'a> SolverSearch<'a> {
+    pub(super) fn new(settings: &'a Search) -> SolverSearch<'a> {
+        SolverSearch {
+            sat: Sat::new(&settings.bounds),
+            next: Schedule::new(),
+            is_expected: false,
+            width: settings.width,
         }
+    }
+
+    /// Runs the proposed schedule, and asks for the next.
+    pub(super) fn step(&mut self, searcher: &mut Searcher<'_>) -> Result<Option<End>> {
+        let mut occurs = |fault| self.next.contains(&fault);
+        // A predicted counterexample needs no lineage.
+        if self.is_expected {
+            let outcome = searcher.attempt_plain(&mut occurs)?;
+            if outcome.is_some_and(|outcome| searcher.is_violated(&outcome)) {
+                return Ok(Some(End::Found(self.next.clone())));
+            }
+            // The run with lineage is the same execution.
+            searcher.executions -= 1;
+        }
+        let mut logic = searcher.logic(Mode::Lineage(self.width));
+        let Some(outcome) = searcher.attempt(&mut logic, &mut occurs)? else {
+            // Hypothetical rows multiply in this program. Without them, formulas are small but cover less.
+            (self.width, self.is_expected) = (0, false);
+            return Ok(None);
+        };
+        let violations = outcome.violations(searcher.goals.as_ref(), &mut logic);
+        let violated = logic.any(violations.into_iter().map(|(_, bit)| bit));
+        if logic.value(violated) {
+            return Ok(Some(End::Found(self.next.clone())));
+        }
+        let predicted = self.sat.learn(&logic, violated);
+        let mut answer = self.sat.smallest(Some(predicted), &mut || searcher.spent());
+        self.is_expected = matches!(answer, Answer::Schedule(_));
+        if let Answer::None = answer {
+            answer = self.sat.smallest(None, &mut || searcher.spent());
+        }
+        Ok(match answer {
+            Answer::Schedule(next) => {
+                self.next = next;
+                None
+            }
+            Answer::None => Some(End::Complete),
+            Answer::Stopped(stop) => Some(End::Stopped(stop)),
+        })
     }
 }

@@ -43,23 +43,29 @@ impl Rng {
     }
 }
 
-impl Searcher<'_> {
-    /// Draws from the faults that could have had an effect in some earlier execution.
-    pub(super) fn random(&mut self) -> Result<End> {
-        let (mut dice, mut known) = (Rng(self.settings.seed), Schedule::new());
-        loop {
-            if let Some(stop) = self.spent() {
-                return Ok(End::Stopped(stop));
-            }
-            self.executions += 1;
-            let schedule = dice.schedule(&self.settings.bounds, &known);
-            let mut occurs = |fault| {
-                known.insert(fault);
-                schedule.contains(&fault)
-            };
-            if self.test(&mut occurs)?.is_some() {
-                return Ok(End::Found(schedule));
-            }
+/// Draws from the faults that could have had an effect in some earlier execution.
+pub(super) struct RandomSearch {
+    dice: Rng,
+    known: Schedule,
+}
+
+impl RandomSearch {
+    pub(super) fn new(seed: u64) -> RandomSearch {
+        RandomSearch {
+            dice: Rng(seed),
+            known: Schedule::new(),
         }
+    }
+
+    /// Runs one execution.
+    pub(super) fn step(&mut self, searcher: &mut Searcher<'_>) -> Result<Option<End>> {
+        let schedule = self.dice.schedule(&searcher.settings.bounds, &self.known);
+        let mut occurs = |fault| {
+            self.known.insert(fault);
+            schedule.contains(&fault)
+        };
+        let outcome = searcher.attempt_plain(&mut occurs)?;
+        let is_violated = outcome.is_some_and(|outcome| searcher.is_violated(&outcome));
+        Ok(is_violated.then_some(End::Found(schedule)))
     }
 }

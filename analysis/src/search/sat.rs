@@ -119,16 +119,7 @@ impl<'a> Sat<'a> {
     /// Requires that a schedule makes `violated` true or leaves the execution's path. Returns a literal for the former
     /// on the path.
     pub(super) fn learn(&mut self, logic: &Logic, violated: Bit) -> Lit {
-        let mut needed = vec![false; logic.len()];
-        let mut todo = [&logic.pins[..], &[violated]].concat();
-        while let Some(bit) = todo.pop() {
-            let is_new = needed
-                .get_mut(bit.index())
-                .is_some_and(|seen| !std::mem::replace(seen, true));
-            if let (true, Gate::And(a, b)) = (is_new, logic.gate(bit.index())) {
-                todo.extend([a, b]);
-            }
-        }
+        let needed = logic.support([&logic.pins[..], &[violated]].concat());
         let never = self.never;
         let literal = |gates: &[Lit], bit: Bit| {
             let gate = gates.get(bit.index()).copied().unwrap_or(never);

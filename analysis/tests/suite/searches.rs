@@ -114,6 +114,33 @@ fn search_stopped_by_budget_is_not_reported_as_exhaustive() {
 }
 
 #[test]
+fn the_time_budget_ends_an_execution() {
+    let endless = "A in range(0, 9999), B in range(0, 9999), C in range(0, 9999), A + B + C < 0";
+    let in_program =
+        format!("{PING} got(\"late\") :- ping(_, _), sys_tick(_, Now), Now > 3s, {endless};");
+    let in_spec = format!("fail(1) :- ping_log(Round, _, _), Round > 3, {endless};");
+    let always = format!("fail(1) :- got(_, _), {endless};");
+    let mut bounds = Bounds::new(5, 2, 0);
+    (bounds.losses, bounds.delays) = (Some(0), 1);
+    for (program, spec) in [
+        (&*in_program, "fail(1) :- got(_, \"late\");"),
+        (PING, &in_spec),
+        (PING, &always),
+    ] {
+        for strategy in [Strategy::Lineage, Strategy::Exhaustive, Strategy::Random] {
+            let mut settings = Search::new(strategy, bounds.clone());
+            settings.time = Duration::from_millis(100);
+            let report = search(&model(program, spec).unwrap(), &settings, &mut |_| {}).unwrap();
+            assert_eq!(
+                (report.verdict, report.stopped),
+                (Verdict::NoneFound, Some(Stop::Time)),
+                "{strategy:?}: {spec}"
+            );
+        }
+    }
+}
+
+#[test]
 fn invalid_specifications_are_refused() {
     for (program, spec, message) in [
         (PING, "", "no property to check"),

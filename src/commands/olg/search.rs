@@ -18,7 +18,7 @@ pub struct Args {
     files: Vec<PathBuf>,
     #[command(flatten)]
     program: Program,
-    /// How to choose faults [default: lineage for ldfi, exhaustive for test]
+    /// How to choose faults [default: mixed for ldfi, exhaustive for test]
     #[arg(long, value_enum)]
     search: Option<Method>,
     /// End of time: the number of rounds
@@ -63,7 +63,7 @@ pub struct Args {
     /// Stop after this many executions [default: 10000 for random search, otherwise any]
     #[arg(long, value_name = "N", help_heading = BUDGETS)]
     max_executions: Option<u64>,
-    /// Seed of random search
+    /// Seed of random and mixed search
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Write the report, with a message diagram and the lineage, as a web page
@@ -85,6 +85,8 @@ enum Method {
     Exhaustive,
     /// Draw schedules at random
     Random,
+    /// Lineage search, taking turns with random search if the lineage is too large to be exact
+    Mixed,
 }
 
 impl Args {
@@ -102,7 +104,8 @@ impl Args {
         (bounds.restarts, bounds.partitions) = (self.restarts, self.partitions);
         (bounds.inputs, bounds.faults) = (self.inputs, self.faults);
         let strategy = match (self.search, is_test) {
-            (Some(Method::Lineage), _) | (None, false) => Strategy::Lineage,
+            (Some(Method::Mixed), _) | (None, false) => Strategy::Mixed,
+            (Some(Method::Lineage), _) => Strategy::Lineage,
             (Some(Method::Exhaustive), _) | (None, true) => Strategy::Exhaustive,
             (Some(Method::Random), _) => Strategy::Random,
         };
