@@ -205,3 +205,22 @@ fn simulator_table(program: &Program, name: &str) -> Result<Option<RelId>> {
         )),
     }
 }
+
+/// The events that rules derive and no rule reads.
+pub(crate) fn outputs(program: &Program) -> Vec<RelId> {
+    let reads = program
+        .rules
+        .iter()
+        .flat_map(|rule| overlog::semantics::reads(&rule.body));
+    let read: BTreeSet<RelId> = reads.map(|(id, _)| id).collect();
+    let derived: BTreeSet<RelId> = program.rules.iter().map(|rule| rule.head.rel).collect();
+    let is_output = |id: &RelId| {
+        let relation = program.relation(*id);
+        matches!(relation.kind, RelKind::Event { .. }) && !relation.name.starts_with("sys_")
+    };
+    derived
+        .difference(&read)
+        .copied()
+        .filter(is_output)
+        .collect()
+}

@@ -1,6 +1,7 @@
 //! A program with its specification, ready to be executed under faults.
 
 mod confirm;
+mod confluence;
 mod execution;
 mod nodes;
 mod spec;
@@ -37,6 +38,8 @@ pub struct Model {
     pub(crate) setup: Setup,
     /// The names of the files that hold the program and its script.
     pub(crate) program_files: Vec<String>,
+    /// The specification is that of [`Model::confluence`].
+    compares_outputs: bool,
 }
 
 pub(crate) enum Kind {
@@ -112,6 +115,7 @@ impl Model {
             ),
             program_files: setup.files.iter().map(|file| file.name.clone()).collect(),
             setup: setup.clone(),
+            compares_outputs: false,
         })
     }
 
@@ -144,6 +148,7 @@ impl Model {
             rules,
             program_files: own.files.iter().map(|file| file.name.clone()).collect(),
             setup: setup.clone(),
+            compares_outputs: false,
             kind: Kind::Overlog(Box::new(System {
                 facts: deployment.facts.iter().map(|facts| batch(facts)).collect(),
                 scripted: scripted(&own.files, &deployment)?,

@@ -3,12 +3,12 @@
 mod dedalus;
 
 use crate::cluster::{Cluster, Effect};
-use crate::deployment::{Deployment, Setup};
+use crate::deployment::{Deployment, Setup, outputs};
 use crate::error::{Error, Result, invalid};
 use crate::fault::{Fault, Schedule};
 use crate::results;
 use crate::script::{self, Command, Input, Place, fact};
-use overlog::ir::{Program, RelId, RelKind, Source};
+use overlog::ir::{RelId, Source};
 use overlog::oneshot::{Evaluation, Settings};
 use overlog::{Row, Value};
 use std::collections::BTreeSet;
@@ -503,23 +503,4 @@ fn line(
         relation: relation.map_or(name, |relation| &relation.name).to_owned(),
         values,
     }
-}
-
-/// The events that rules derive and no rule reads.
-fn outputs(program: &Program) -> Vec<RelId> {
-    let reads = program
-        .rules
-        .iter()
-        .flat_map(|rule| overlog::semantics::reads(&rule.body));
-    let read: BTreeSet<RelId> = reads.map(|(id, _)| id).collect();
-    let derived: BTreeSet<RelId> = program.rules.iter().map(|rule| rule.head.rel).collect();
-    let is_output = |id: &RelId| {
-        let relation = program.relation(*id);
-        matches!(relation.kind, RelKind::Event { .. }) && !relation.name.starts_with("sys_")
-    };
-    derived
-        .difference(&read)
-        .copied()
-        .filter(is_output)
-        .collect()
 }

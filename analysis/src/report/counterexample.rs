@@ -103,7 +103,7 @@ impl Counterexample {
                 (format!("{pre} holds, but {post} does not"), lineage)
             }
             Violation::Fail(row) => (
-                fact("fail", row),
+                model.describe_failure(row, bounds.eot, &schedule)?,
                 vec![here(&fact("fail", row), outcome.fail.bit(row))],
             ),
             Violation::Invariant(row) => {

@@ -21,6 +21,17 @@ pub struct Args {
     /// How to choose faults [default: mixed for ldfi, exhaustive for test]
     #[arg(long, value_enum)]
     search: Option<Method>,
+    /// Check that the outputs are the same as without faults, instead of a specification
+    #[arg(long)]
+    confluent: bool,
+    /// Relations to compare [default: the events that no rule reads, or else all tables and views]
+    #[arg(
+        long,
+        value_name = "RELATION,..",
+        value_delimiter = ',',
+        requires = "confluent"
+    )]
+    output: Vec<String>,
     /// End of time: the number of rounds
     #[arg(long, value_name = "N", default_value_t = 10, help_heading = BOUNDS)]
     eot: u32,
@@ -121,8 +132,11 @@ impl Args {
 pub fn run(args: &Args, is_test: bool) -> anyhow::Result<()> {
     let settings = args.settings(is_test)?;
     let setup = args.program.setup(&args.files)?;
-    let searched = Model::load(&setup)
-        .and_then(|model| search(&model, &settings, &mut |line| note!("{line}")));
+    let model = match args.confluent {
+        true => Model::confluence(&setup, &args.output, args.eot),
+        false => Model::load(&setup),
+    };
+    let searched = model.and_then(|model| search(&model, &settings, &mut |line| note!("{line}")));
     let report = searched.map_err(from_analysis)?;
     for warning in &report.warnings {
         note!("boomfs: warning: {}", output::plain(warning));
