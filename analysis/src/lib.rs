@@ -4,7 +4,7 @@
 //! - [`Session`] runs a program and a script on the engine.
 //! - [`search()`] looks for faults, delivery orders and inputs under which a [`Model`] violates its specification. Its
 //!   default strategy is lineage-driven fault injection (Alvaro, Rosen and Hellerstein, SIGMOD 2015).
-//! - [`order`] finds the rules whose results depend on the order of messages.
+//! - [`order`] finds the rules whose results depend on the order of messages, and adds coordination to them.
 //!
 //! **Invariant:** a search evaluates rules itself, because it must copy states and track lineage. It reports a
 //! counterexample of an Overlog program only after the engine has reproduced it.

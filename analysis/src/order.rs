@@ -4,6 +4,7 @@
 //! non-monotone operation on data that arrives asynchronously. The labels and the choice between sealing and ordering
 //! follow Blazes (Alvaro et al., ICDE 2014). The analysis is conservative: a point of order need not be a bug.
 
+mod coordinate;
 mod flow;
 mod monotone;
 mod points;
@@ -14,6 +15,7 @@ use flow::Flow;
 use overlog::ir::{Program, RelId};
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use coordinate::{Coordinated, Roles, coordinate};
 pub use points::{Kind, Label, Point};
 pub use report::Analysis;
 

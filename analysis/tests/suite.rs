@@ -2,6 +2,8 @@
 #![allow(clippy::disallowed_methods)] // Tests read the examples from disk.
 #![cfg(test)]
 
+#[path = "suite/coordination.rs"]
+mod coordination;
 #[path = "suite/dedalus.rs"]
 mod dedalus;
 #[path = "suite/examples.rs"]

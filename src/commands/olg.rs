@@ -1,5 +1,6 @@
 //! `boomfs olg`: tools for rule files.
 
+mod coordinate;
 mod printer;
 mod program;
 mod repl;
@@ -29,6 +30,8 @@ enum Command {
     Ldfi(search::Args),
     /// Test a specification on generated inputs and delivery orders
     Test(search::Args),
+    /// Print a program with added rules that seal or order its messages
+    Coordinate(coordinate::Args),
     /// Check rule files for errors and, with --order, for points of order
     Check(check::Args),
     /// Format Overlog rule files in place
@@ -48,6 +51,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         Command::Repl(args) => repl::run(args),
         Command::Ldfi(args) => search::run(args, false),
         Command::Test(args) => search::run(args, true),
+        Command::Coordinate(args) => coordinate::run(args),
         Command::Check(args) => check::run(args),
         Command::Fmt { files, check } => {
             let mut tally = Tally::default();

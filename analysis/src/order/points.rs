@@ -56,7 +56,13 @@ pub struct Point {
     /// The anomaly that the point can cause.
     pub label: Label,
     pub(super) head: RelId,
+    pub(super) rule_index: usize,
+    /// The seals, with the rule's variables for their keys. Equal operations of a rule are one point.
+    pub(super) partitions: Vec<Partition>,
 }
+
+/// A variable of a rule, and the columns of the sources that it copies.
+pub(super) type Partition = (VarId, Vec<(RelId, usize)>);
 
 /// A non-monotone operation in a rule.
 struct Operation<'a> {
@@ -78,10 +84,11 @@ struct Finder<'a> {
 pub(super) fn find(flow: &Flow<'_>, seals: &BTreeSet<(RelId, usize)>) -> Vec<Point> {
     let program = flow.program;
     let mut all = Vec::new();
-    for rule in program
+    for (index, rule) in program
         .rules
         .iter()
-        .filter(|rule| Some(rule.head.rel) != program.find("sys_violation"))
+        .enumerate()
+        .filter(|(_, rule)| Some(rule.head.rel) != program.find("sys_violation"))
     {
         let mut finder = Finder {
             flow,
@@ -91,7 +98,12 @@ pub(super) fn find(flow: &Flow<'_>, seals: &BTreeSet<(RelId, usize)>) -> Vec<Poi
         finder.body(&rule.body);
         finder.head();
         finder.joins();
-        all.extend(finder.found.into_iter().map(|operation| (rule, operation)));
+        all.extend(
+            finder
+                .found
+                .into_iter()
+                .map(|operation| ((index, rule), operation)),
+        );
     }
     // Waiting does not help to read a table whose final rows depend on the order.
     let writes = all.iter().filter(|(_, found)| {
@@ -106,7 +118,7 @@ pub(super) fn find(flow: &Flow<'_>, seals: &BTreeSet<(RelId, usize)>) -> Vec<Poi
         .flat_map(|id| flow.downstream(id, false))
         .collect();
     let mut points = BTreeMap::new();
-    for (rule, operation) in all {
+    for ((index, rule), operation) in all {
         let is_read = matches!(
             operation.kind,
             Kind::Negation | Kind::Aggregation | Kind::Join
@@ -120,11 +132,9 @@ pub(super) fn find(flow: &Flow<'_>, seals: &BTreeSet<(RelId, usize)>) -> Vec<Poi
                 .inputs
                 .iter()
                 .any(|atom| unstable.contains(&atom.rel));
-        let keys = can_wait
-            .then(|| keys(flow, &operation, seals))
-            .flatten()
-            .unwrap_or_default();
-        let point = point(flow, rule, &operation, &keys, seals);
+        let partition = can_wait.then(|| keys(flow, &operation, seals)).flatten();
+        let partition = partition.filter(|(_, keys)| !keys.is_empty());
+        let mut point = point(flow, (index, rule), &operation, partition, seals);
         let order = (
             point.file.clone(),
             point.line,
@@ -136,6 +146,9 @@ pub(super) fn find(flow: &Flow<'_>, seals: &BTreeSet<(RelId, usize)>) -> Vec<Poi
             .get(&order)
             .is_none_or(|known: &Point| !known.seals.is_empty())
         {
+            if let (Some(known), false) = (points.get(&order), point.seals.is_empty()) {
+                point.partitions.extend_from_slice(&known.partitions);
+            }
             points.insert(order, point);
         }
     }
@@ -147,7 +160,7 @@ fn keys(
     flow: &Flow<'_>,
     operation: &Operation<'_>,
     declared: &BTreeSet<(RelId, usize)>,
-) -> Option<Vec<(RelId, usize)>> {
+) -> Option<Partition> {
     if !flow.is_asynchronous(operation.relation) {
         return None;
     }
@@ -165,21 +178,22 @@ fn keys(
                 );
             }
         }
-        Some(seals)
+        Some((*var, seals))
     };
     let options = operation.key.iter().filter_map(seals_for);
     options
-        .min_by_key(|seals| !seals.is_subset(declared))
-        .map(Vec::from_iter)
+        .min_by_key(|(_, seals)| !seals.is_subset(declared))
+        .map(|(var, seals)| (var, Vec::from_iter(seals)))
 }
 
 fn point(
     flow: &Flow<'_>,
-    rule: &Rule,
+    (rule_index, rule): (usize, &Rule),
     operation: &Operation<'_>,
-    keys: &[(RelId, usize)],
+    partition: Option<Partition>,
     declared: &BTreeSet<(RelId, usize)>,
 ) -> Point {
+    let keys = partition.as_ref().map_or(&[][..], |(_, keys)| keys);
     let program = flow.program;
     let name = |id: RelId| program.relation(id).name.clone();
     let source = program.sources.get(rule.span.source as usize);
@@ -211,6 +225,8 @@ fn point(
         sealed: !keys.is_empty() && keys.iter().all(|seal| declared.contains(seal)),
         label: Label::Async,
         head: rule.head.rel,
+        rule_index,
+        partitions: Vec::from_iter(partition),
     }
 }
 

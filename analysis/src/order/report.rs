@@ -74,7 +74,7 @@ impl Kind {
 }
 
 impl Point {
-    fn problem(&self) -> String {
+    pub(super) fn problem(&self) -> String {
         let relation = &self.relation;
         match self.kind {
             Kind::Negation => format!("negates {relation}, whose rows may arrive later"),

@@ -134,7 +134,15 @@ fn carts() {
 
 #[test]
 fn the_examples_are_formatted() {
-    for directory in ["broadcast", "cart", "commit", "kv", "paxos"] {
+    for directory in [
+        "broadcast",
+        "cart",
+        "clicks",
+        "commit",
+        "kv",
+        "paxos",
+        "word_count",
+    ] {
         for entry in std::fs::read_dir(format!(
             "{}/../examples/{directory}",
             env!("CARGO_MANIFEST_DIR")
