@@ -5,9 +5,8 @@ use crate::error::{Error, Result};
 use crate::fault::{Fault, Link, Schedule};
 use crate::script::Input;
 use overlog::api::{Options, Output, RunError, Time};
-use overlog::ir::{Program, RelId, RelKind, Rule, TableClass};
+use overlog::ir::{RelId, RelKind, TableClass};
 use overlog::node::{Clock, Node, Planned};
-use overlog::plan::equalities;
 use overlog::{Row, Value};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,24 +63,14 @@ impl Cluster {
     /// Starts the nodes. `observe` lists the events to report.
     pub(crate) fn new(deployment: Rc<Deployment>, observe: &[RelId]) -> Result<Cluster> {
         let mut peers = Vec::new();
-        for (at, (me, facts)) in deployment
-            .addresses
-            .iter()
-            .zip(&deployment.facts)
-            .enumerate()
-        {
-            let mut program = Program {
-                facts: facts.clone(),
-                ..deployment.program.clone()
-            };
+        for (at, me) in deployment.addresses.iter().enumerate() {
+            let program = deployment.program_of(at);
             let mut options = Options::new(me.clone());
             options.observe = observe.to_vec();
             if let Some(Limits { views, max_ticks }) = &deployment.limits {
                 (options.max_rounds, options.max_rows) = (views.max_iterations, views.max_rows);
                 options.max_ticks = *max_ticks;
             }
-            let is_kept = |rule: &Rule| deployment.program.relation(rule.head.rel).is_kept();
-            equalities::of_views(&mut program, is_kept);
             let start = || {
                 let planned = (deployment.engine)(Planned::new(Arc::new(program))?);
                 let mut node = Node::of(&planned, options.clone())?;

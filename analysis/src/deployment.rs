@@ -4,14 +4,15 @@ use crate::error::{Result, invalid};
 use crate::script::fact;
 use crate::{csv_facts, files};
 use overlog::Value;
-use overlog::ir::{Fact, Program, RelId, RelKind, Source, Type};
+use overlog::ir::{Fact, Program, RelId, RelKind, Rule, Source, Type};
 use overlog::node::Planned;
 use overlog::oneshot::Settings;
+use overlog::plan::equalities;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The address whose messages return to the sender in the next round, after its changes are stored.
-const DISK: &str = "disk";
+pub const DISK: &str = "disk";
 const MAX_NODES: usize = 256;
 
 /// A program and where to run it.
@@ -41,7 +42,40 @@ pub struct Limits {
     pub max_ticks: u64,
 }
 
+/// One node's part of a program, for a host other than the simulator.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeProgram {
+    /// It has only this node's facts.
+    pub program: Program,
+    /// The events that rules derive and no rule reads.
+    pub outputs: Vec<RelId>,
+    /// The tokens of the program and the names of the nodes, which peers must agree on.
+    pub canonical: String,
+    /// Doubts about the program and its files of facts.
+    pub warnings: Vec<String>,
+}
+
 impl Setup {
+    /// The program of the node with this index in [`Setup::nodes`].
+    ///
+    /// # Errors
+    /// The program or a node name is invalid.
+    pub fn node_program(&self, node: usize) -> Result<NodeProgram> {
+        let deployment = Deployment::new(self)?;
+        let mut words = Vec::from_iter(BTreeSet::from_iter(&self.nodes).into_iter().cloned());
+        for text in files::gather(&self.files)?.1 {
+            let tokens = overlog::lexer::lex(0, &text).0.into_iter();
+            words.extend(tokens.filter_map(|token| text.get(token.range).map(str::to_owned)));
+        }
+        Ok(NodeProgram {
+            program: deployment.program_of(node),
+            outputs: outputs(&deployment.program),
+            canonical: words.join("\n"),
+            warnings: deployment.warnings,
+        })
+    }
+
     /// Checks the given node names, or else takes those in `located`.
     pub(crate) fn nodes<'a>(
         &self,
@@ -162,6 +196,17 @@ impl Deployment {
             nodes,
             addresses,
         })
+    }
+
+    /// The program with the facts of one node, prepared for the engine.
+    pub(crate) fn program_of(&self, node: usize) -> Program {
+        let mut program = Program {
+            facts: self.facts.get(node).cloned().unwrap_or_default(),
+            ..self.program.clone()
+        };
+        let is_kept = |rule: &Rule| self.program.relation(rule.head.rel).is_kept();
+        equalities::of_views(&mut program, is_kept);
+        program
     }
 
     /// The time of a round on every node's clocks.

@@ -30,7 +30,7 @@ mod searcher;
 mod session;
 mod settings;
 
-pub use deployment::{Limits, Setup};
+pub use deployment::{DISK, Limits, NodeProgram, Setup};
 pub use error::{Error, Result};
 pub use fault::Bounds;
 pub use model::Model;

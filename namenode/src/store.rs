@@ -305,6 +305,14 @@ impl Store {
         checkpoint::Writer::new(self.shared.clone(), part, slot, tables)
     }
 
+    /// Removes the checkpoints and segments that newer checkpoints have replaced.
+    ///
+    /// # Errors
+    /// The directory cannot be read or changed.
+    pub async fn prune(&self) -> Result<(), StoreError> {
+        self.shared.prune().await.map(drop)
+    }
+
     pub(crate) fn shared(&self) -> Arc<SharedDir> {
         self.shared.clone()
     }

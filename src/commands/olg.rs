@@ -7,6 +7,7 @@ mod repl;
 mod resources;
 mod run;
 mod search;
+mod serve;
 
 use super::check;
 use crate::errors::Tally;
@@ -32,6 +33,8 @@ enum Command {
     Test(search::Args),
     /// Print a program with added rules that seal or order its messages
     Coordinate(coordinate::Args),
+    /// Run one node of a program on real sockets, with durable tables and events in JSON
+    Serve(serve::Args),
     /// Check rule files for errors and, with --order, for points of order
     Check(check::Args),
     /// Format Overlog rule files in place
@@ -52,6 +55,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         Command::Ldfi(args) => search::run(args, false),
         Command::Test(args) => search::run(args, true),
         Command::Coordinate(args) => coordinate::run(args),
+        Command::Serve(args) => serve::run(args),
         Command::Check(args) => check::run(args),
         Command::Fmt { files, check } => {
             let mut tally = Tally::default();

@@ -41,6 +41,7 @@ mod mount_options;
 mod mounts;
 mod node_failures;
 mod olg;
+mod olg_serve;
 mod open_files;
 mod page_cache;
 mod partitions;
