@@ -16,8 +16,10 @@ use plan::Plan;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// How often messages are resent, unless the program has a timer of its own.
+/// The period of the timer for resending, unless the program has a timer of its own.
 const RESEND_NS: i64 = 100_000_000;
+/// Other traffic to a receiver delays the repetition of a lost message by at most this many periods.
+const SLOW_RESEND_PERIODS: i64 = 64;
 
 /// What only the program's author knows. A setting with a message applies to that one, and others to all.
 #[derive(Clone, Debug, Default)]
@@ -217,10 +219,22 @@ pub fn coordinate(sources: &[Source], roles: &Roles) -> Result<Coordinated> {
             RelKind::Event { timer_ns } => timer_ns,
             _ => None,
         });
-    text += &match periods.min().unwrap_or(RESEND_NS) {
-        ns if ns % 1_000_000 == 0 => format!("timer resend_timer({}ms);\n", ns / 1_000_000),
-        ns => format!("timer resend_timer({ns}ns);\n"),
-    };
+    let period = periods.min().unwrap_or(RESEND_NS);
+    text += &rules::comment(&format!(
+        "Unacknowledged messages are resent after 1, 2, 4, .. periods in which their receiver has acknowledged nothing new, and every {SLOW_RESEND_PERIODS} periods."
+    ));
+    for (name, ns) in [
+        ("resend_timer", period),
+        (
+            "slow_resend_timer",
+            period.saturating_mul(SLOW_RESEND_PERIODS),
+        ),
+    ] {
+        text += &match ns % 1_000_000 {
+            0 => format!("timer {name}({}ms);\n", ns / 1_000_000),
+            _ => format!("timer {name}({ns}ns);\n"),
+        };
+    }
     text += &rules::generate(&flat, &plan, roles)?;
     // The program may have a name that the added rules need.
     let program = files::compile(&[source(&text)])?;

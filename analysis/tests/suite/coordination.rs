@@ -173,9 +173,9 @@ fn sealing_gives_each_kind_of_reader_the_complete_rows_despite_losses_and_restar
         let lines = outputs(&[&after], "a b c", "out(");
         let at_consumer = lines.iter().filter_map(|line| line.strip_suffix(" // at c"));
         assert_eq!(Vec::from_iter(at_consumer).join(" "), expected, "{reader}");
-        assert!(is_confluent(&[&after], "a b c", &all_faults(9, 4)), "{reader}");
+        assert!(is_confluent(&[&after], "a b c", &all_faults(12, 4)), "{reader}");
         let is_right = outputs(&[&before], "a b c", "out(") == lines;
-        assert!(!is_right || !is_confluent(&[&before], "a b c", &all_faults(9, 4)), "{reader}");
+        assert!(!is_right || !is_confluent(&[&before], "a b c", &all_faults(12, 4)), "{reader}");
     }
 }
 
@@ -198,7 +198,7 @@ fn ordering_makes_replicas_agree_despite_losses_and_restarts() {
     let ordered = coordinated(&register, &Roles::default(), "Ordered write");
     for (program, expected) in [(register, false), (ordered, true)] {
         let model = Model::load(&setup(vec![program, spec.clone()], "a b c")).unwrap();
-        assert_eq!(is_safe(&model, &all_faults(12, 5)), expected);
+        assert_eq!(is_safe(&model, &all_faults(18, 5)), expected);
     }
     // Ordering leaves runs different.
     let [program, script, spec] = ["report.olg", "day.script", "agreement.olg"]
@@ -215,6 +215,27 @@ fn ordering_makes_replicas_agree_despite_losses_and_restarts() {
         ));
         assert_eq!(is_safe(&model.unwrap(), &bounds), expected);
     }
+}
+
+#[test]
+fn nothing_is_resent_while_acknowledgments_arrive() {
+    let lines = (1..=8).map(|n| format!("> line(@\"a\", 1, {n}, [\"x\"])\n"));
+    let script = source("s", &String::from_iter(lines));
+    let spec = source(
+        "spec.olg",
+        "fail(Line) :- word_data_log(One, _, _, _, _, Line), word_data_log(Other, _, _, _, _, Line), One < Other;",
+    );
+    let count = coordinated(
+        &file("examples/word_count/count.olg"),
+        &sealing(&["a"], "end", "Batch"),
+        "Sealed",
+    );
+    let model = Model::load(&setup(vec![count, script, spec], "a r")).unwrap();
+    assert!(is_safe(&model, &Bounds::new(14, 0, 0)));
+    assert!(
+        !is_safe(&model, &Bounds::new(14, 3, 0)),
+        "a lost acknowledgment causes no repetition"
+    );
 }
 
 #[test]

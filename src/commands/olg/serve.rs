@@ -31,6 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// The node takes no input while this many runs wait for the disk.
 const MAX_WAITING_RUNS: usize = 4_096;
+const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 const MIN_PERIOD_NS: u64 = 1_000_000;
 
 #[derive(clap::Args, Debug)]
@@ -238,6 +239,7 @@ impl Server {
                 self.fire_timers();
                 continue;
             }
+            let is_congested = self.network.is_congested();
             tokio::select! {
                 stored = self.storage.wait_durable(next_entry) => stored?,
                 () = self.io.sleep(pause), if has_room && due_ns.is_some() => {}
@@ -246,7 +248,8 @@ impl Server {
                     self.deliver(rows);
                 }
                 Some(rows) = self.network.receive(), if has_room => self.deliver(rows),
-                Some((number, line)) = input.recv(), if has_room => self.answer(number, &line),
+                Some((number, line)) = input.recv(), if has_room && !is_congested => self.answer(number, &line),
+                () = self.io.sleep(CONGESTION_PAUSE), if is_congested => {}
                 _ = terminate.recv() => break,
                 _ = interrupt.recv() => break,
             }

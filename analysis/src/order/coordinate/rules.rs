@@ -8,6 +8,7 @@ use overlog::ast::Item;
 use overlog::ir::{RelId, RelKind};
 
 const SEALING: &str = include_str!("sealing.txt");
+const RESENDING: &str = include_str!("resending.txt");
 const ORDERING: &str = include_str!("ordering.txt");
 /// The variables and columns that the generated rules use beside those of a relation.
 const RESERVED: [&str; 7] = [
@@ -189,7 +190,9 @@ fn sealing(flat: &Flat, id: RelId, key: usize, roles: &Roles) -> Result<String> 
         };
     let mut text = SEALING.to_owned();
     for (name, value) in [
-        ("{m}", m.as_str()),
+        ("{resending}", RESENDING),
+        ("{s}", m),
+        ("{m}", m),
         ("{columns}", &columns.declaration(false)),
         ("{row}", &columns.row(false)),
         ("{located_row}", &columns.row(true)),
@@ -265,7 +268,16 @@ pub(super) fn generate(flat: &Flat, plan: &Plan<'_>, roles: &Roles) -> Result<St
         };
         text += "\n// Ordering. These messages pass through a sequencer, and wait while it is down. All receivers get them in the\n// same order, and each sender's in the order sent. The order among senders can differ between runs.\n";
         text.extend(plan.ordered.iter().map(|id| ordering(flat, *id)));
-        text += &format!("\n{}", ORDERING.replace("{sequencer}", &sequencer));
+        let rules = (ORDERING.replace("{sequencer}", &sequencer))
+            .replace(
+                "{resending_submits}",
+                &RESENDING.replace("{s}", "order_submit"),
+            )
+            .replace(
+                "{resending_entries}",
+                &RESENDING.replace("{s}", "order_entry"),
+            );
+        text += &format!("\n{rules}");
     }
     Ok(text)
 }

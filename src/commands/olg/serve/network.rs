@@ -15,7 +15,7 @@ use overlog::{Row, Value, packed};
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, BufReader};
@@ -31,6 +31,8 @@ const RECONNECT: Duration = Duration::from_millis(100);
 const RENEWAL: Duration = Duration::from_secs(24 * 3600);
 /// Further messages for a node are lost while this many bytes wait for it.
 const QUEUE_BYTES: usize = 16 << 20;
+/// Input lines wait while this many bytes wait for a connected node.
+const CONGESTED_BYTES: usize = 256 << 10;
 const RECEIVED_BATCHES: usize = 16;
 /// The number of different warnings that are printed.
 const MAX_WARNINGS: usize = 1_000;
@@ -47,9 +49,15 @@ struct Shared {
     warnings: Mutex<BTreeSet<String>>,
 }
 
+#[derive(Default)]
+struct Backlog {
+    bytes: AtomicUsize,
+    is_connected: AtomicBool,
+}
+
 struct Queue {
     batches: mpsc::UnboundedSender<Vec<u8>>,
-    bytes: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
 }
 
 pub struct Network {
@@ -149,9 +157,10 @@ impl Shared {
         &self,
         peer: usize,
         mut batches: mpsc::UnboundedReceiver<Vec<u8>>,
-        bytes: &AtomicUsize,
+        backlog: &Backlog,
     ) {
         loop {
+            backlog.is_connected.store(false, Ordering::Relaxed);
             let mut stream = match self.connect(peer).await {
                 Ok(stream) => stream,
                 Err(why) => {
@@ -163,6 +172,7 @@ impl Shared {
                     continue;
                 }
             };
+            backlog.is_connected.store(true, Ordering::Relaxed);
             loop {
                 let batch = tokio::select! {
                     biased;
@@ -172,7 +182,7 @@ impl Shared {
                 };
                 let Some(batch) = batch else { return };
                 let written = write_flushed(&mut stream, &batch).await;
-                bytes.fetch_sub(batch.len(), Ordering::Relaxed);
+                backlog.bytes.fetch_sub(batch.len(), Ordering::Relaxed);
                 if written.is_err() {
                     break;
                 }
@@ -268,13 +278,13 @@ impl Network {
             }
         });
         let queues = (0..members.all.len()).map(|peer| {
-            let ((batches, receiver), bytes) =
-                (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
-            let (own, counter) = (Arc::clone(&shared), Arc::clone(&bytes));
+            let ((batches, receiver), backlog) =
+                (mpsc::unbounded_channel(), Arc::<Backlog>::default());
+            let (own, state) = (Arc::clone(&shared), Arc::clone(&backlog));
             if peer != members.me {
-                boomfs_io::spawn(async move { own.transmit(peer, receiver, &counter).await });
+                boomfs_io::spawn(async move { own.transmit(peer, receiver, &state).await });
             }
-            Queue { batches, bytes }
+            Queue { batches, backlog }
         });
         Ok(Network {
             address,
@@ -289,7 +299,7 @@ impl Network {
         let Some(queue) = self.queues.get(peer) else {
             return;
         };
-        if queue.bytes.load(Ordering::Relaxed) >= QUEUE_BYTES {
+        if queue.backlog.bytes.load(Ordering::Relaxed) >= QUEUE_BYTES {
             let name = self.shared.members.get(peer).0;
             return self.shared.warn(format!(
                 "dropping messages for node {name}, which is down or too slow"
@@ -304,9 +314,19 @@ impl Network {
             body.extend_from_slice(row.as_bytes());
         }
         let batch = [&(body.len() as u64).to_le_bytes()[..], &body].concat();
-        queue.bytes.fetch_add(batch.len(), Ordering::Relaxed);
+        queue
+            .backlog
+            .bytes
+            .fetch_add(batch.len(), Ordering::Relaxed);
         // The task ends only with the process.
         let _ = queue.batches.send(batch);
+    }
+
+    pub fn is_congested(&self) -> bool {
+        self.queues.iter().any(|Queue { backlog, .. }| {
+            backlog.is_connected.load(Ordering::Relaxed)
+                && backlog.bytes.load(Ordering::Relaxed) >= CONGESTED_BYTES
+        })
     }
 
     /// The next batch from any peer. Canceling this loses nothing.
