@@ -242,6 +242,13 @@ impl Bounds {
 
 pub const MAX_ROUND: u32 = 100_000;
 
+pub(crate) fn check_eot(eot: u32) -> Result<()> {
+    if !(1..=MAX_ROUND).contains(&eot) {
+        return invalid(format!("--eot must be from 1 to {MAX_ROUND}, but is {eot}"));
+    }
+    Ok(())
+}
+
 pub(crate) fn parse_round(text: &str) -> Result<u32> {
     match text.parse() {
         Ok(round @ 1..=MAX_ROUND) => Ok(round),

@@ -7,7 +7,7 @@ mod random;
 mod sat;
 
 use crate::error::{Result, invalid};
-use crate::fault::{Bounds, MAX_ROUND, Schedule};
+use crate::fault::{Bounds, Schedule, check_eot};
 use crate::model::{Kind, Model};
 use crate::report::{Counterexample, Report, Verdict};
 use crate::searcher::{End, PROGRESS, Searcher};
@@ -116,9 +116,7 @@ fn check(model: &Model, bounds: &Bounds) -> Result<()> {
     let Bounds {
         eot, eff, crashes, ..
     } = *bounds;
-    if !(1..=MAX_ROUND).contains(&eot) {
-        return invalid(format!("--eot must be from 1 to {MAX_ROUND}, but is {eot}"));
-    }
+    check_eot(eot)?;
     if eff > eot {
         return invalid(format!(
             "--eff ({eff}) must not exceed --eot ({eot}); leave some rounds for recovery"

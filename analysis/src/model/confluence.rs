@@ -4,7 +4,7 @@ use super::{Kind, Model, Violation};
 use crate::deployment::{Setup, outputs};
 use crate::error::{Result, invalid};
 use crate::eval::Row;
-use crate::fault::Schedule;
+use crate::fault::{Schedule, check_eot};
 use crate::script::fact;
 use crate::{files, model::spec};
 use overlog::Value;
@@ -49,6 +49,7 @@ impl Model {
     /// # Errors
     /// A file is invalid or a specification, or the outputs are empty or still change after `eot` rounds.
     pub fn confluence(setup: &Setup, outputs: &[String], eot: u32) -> Result<Model> {
+        check_eot(eot)?;
         for file in &setup.files {
             if files::is_dedalus(file) || spec::is_spec(file)? {
                 return invalid(format!(

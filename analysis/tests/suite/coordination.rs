@@ -259,6 +259,24 @@ fn a_row_after_the_close_or_from_another_node_violates_an_invariant() {
 }
 
 #[test]
+fn a_sequencer_or_receiver_outside_the_nodes_violates_an_invariant() {
+    let [count, script] =
+        ["count.olg", "text.script"].map(|name| file(&format!("examples/word_count/{name}")));
+    let mut misspelled = ordering();
+    misspelled.sequencer = Some("q".to_owned());
+    for (roles, nodes, invariant) in [
+        (misspelled, "a b r", "sequencer_is_not_a_node"),
+        (ordering(), "a b", "receiver_is_not_a_node"),
+        (Roles::default(), "a b", "word_consumer_is_not_a_node"),
+    ] {
+        let files = vec![coordinated(&count, &roles, "word"), script.clone()];
+        let model = Model::load(&setup(files, nodes)).unwrap();
+        let report = searched(&model, Strategy::Exhaustive, &Bounds::new(4, 0, 0));
+        assert!(report.counterexample.unwrap().violation.contains(invariant));
+    }
+}
+
+#[test]
 fn a_key_can_name_its_producer_and_a_new_input_can_close_it() {
     let program = source(
         "p.olg",
