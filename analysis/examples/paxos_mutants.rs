@@ -7,7 +7,7 @@
 mod mutants;
 
 use mutants::Mutant;
-use overlog_analysis::{Bounds, Model, Search, Setup, Strategy, files, search};
+use overlog_analysis::{Bounds, Model, Search, Setup, Strategy, Verdict, files, search};
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -38,9 +38,9 @@ const UNSEEN: [Mutant; 5] = [
         to: "From := max(Low - 1, Commit) + 1",
     },
     Mutant {
-        name: "unseen: a learner commits across a gap",
-        from: "commit_index(Commit), Slot == Commit + 1;",
-        to: "commit_index(Commit), Slot > Commit;",
+        name: "unseen: a promise reports no commits",
+        from: "promise(@Leader, Me, Ballot, Commit, Votes)",
+        to: "promise(@Leader, Me, Ballot, 0, Votes)",
     },
     Mutant {
         name: "unseen: an acceptor keeps its first vote",
@@ -145,6 +145,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                     report.executions,
                     report.elapsed.as_secs_f64()
                 ),
+                None if report.verdict == Verdict::Exhausted => "no violation".to_owned(),
                 None => "missed".to_owned(),
             });
             faults = faults.or(report.counterexample.map(|found| found.faults.join(", ")));
