@@ -3,6 +3,7 @@
 //! The rules that send a coordinated message queue it instead. Generated rules carry it to the receiver and raise the
 //! original event there, so most of the program stays as it is.
 
+mod flat;
 mod plan;
 mod rules;
 
@@ -10,30 +11,14 @@ use super::flow::Flow;
 use super::points;
 use crate::error::{Result, invalid};
 use crate::files;
-use overlog::ast::{self, Item};
-use overlog::ir::{Program, RelKind, Source};
+use flat::{Flat, edited, source};
+use overlog::ast;
+use overlog::ir::Source;
 use plan::Plan;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The period of the timer for resending, unless the program has a timer of its own.
-const RESEND_NS: i64 = 100_000_000;
-/// Other traffic to a receiver delays the repetition of a lost message by at most this many periods.
-const SLOW_RESEND_PERIODS: i64 = 64;
-
-/// What only the program's author knows. A setting with a message applies to that one, and others to all.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Roles {
-    /// The nodes that send a sealed message, or the name of its key if that is the sender's address. By default, all.
-    pub producers: Vec<(Option<String>, Vec<String>)>,
-    /// The event and column by which a producer closes a key. By default, a new input event.
-    pub closes: Vec<(Option<String>, (String, String))>,
-    /// By default, the node with the first name.
-    pub sequencer: Option<String>,
-    /// Uses ordering even where sealing suffices.
-    pub always_order: bool,
-}
+pub use rules::Roles;
 
 /// A program with coordination.
 #[derive(Clone, Debug)]
@@ -45,67 +30,7 @@ pub struct Coordinated {
     pub reasons: Vec<String>,
 }
 
-/// A program as one text.
-struct Flat {
-    text: String,
-    items: Vec<Item>,
-    program: Program,
-}
-
-/// Replaces ranges of a text, which must not overlap.
-fn edited(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
-    let mut text = text.to_owned();
-    edits.sort_by_key(|(range, _)| range.start);
-    for (range, new) in edits.into_iter().rev() {
-        text.replace_range(range, &new);
-    }
-    text
-}
-
-fn source(text: &str) -> Source {
-    Source {
-        name: "(the program with its added rules)".to_owned(),
-        text: text.to_owned(),
-    }
-}
-
 impl Flat {
-    fn new(sources: &[Source]) -> Result<Flat> {
-        let mut parts = Vec::new();
-        for text in files::gather(sources)?.1 {
-            let mut edits = Vec::new();
-            for item in overlog::parser::parse(0, &text).items {
-                match item {
-                    Item::Include {
-                        prefix: Some(prefix),
-                        ..
-                    } => {
-                        return invalid(format!(
-                            "cannot rewrite the copy that is included as {}; coordinate the included file instead",
-                            prefix.text
-                        ));
-                    }
-                    Item::Include { span, .. } => edits.push((span.range, String::new())),
-                    _ => {}
-                }
-            }
-            parts.push(edited(&text, edits));
-        }
-        let text = parts.join("\n");
-        Ok(Flat {
-            items: overlog::parser::parse(0, &text).items,
-            program: files::compile(&[source(&text)])?,
-            text,
-        })
-    }
-
-    fn rules(&self) -> impl Iterator<Item = &ast::Rule> {
-        self.items.iter().filter_map(|item| match item {
-            Item::Rule(rule) => Some(rule),
-            _ => None,
-        })
-    }
-
     /// Lets a head derive a local event with the same columns.
     fn redirect(&self, head: &ast::Atom, edits: &mut Vec<(Range<usize>, String)>) {
         edits.push((
@@ -184,7 +109,14 @@ pub fn coordinate(sources: &[Source], roles: &Roles) -> Result<Coordinated> {
         ));
     }
     // This reports errors at their positions in the user's files.
-    files::compile(sources)?;
+    let original = files::compile(sources)?;
+    let flow = Flow::new(&original, &BTreeSet::new());
+    if *roles == Roles::default() && points::find(&flow, &BTreeSet::new()).is_empty() {
+        return Ok(Coordinated {
+            text: None,
+            reasons: Vec::new(),
+        });
+    }
     let flat = Flat::new(sources)?;
     let flow = Flow::new(&flat.program, &BTreeSet::new());
     let plan = Plan::new(
@@ -201,41 +133,7 @@ pub fn coordinate(sources: &[Source], roles: &Roles) -> Result<Coordinated> {
         });
     }
 
-    let mut text = flat.rewritten(&plan) + "\n// Coordination:\n";
-    for reason in &plan.reasons {
-        text += &rules::comment(&format!("- {reason}"));
-    }
-    for table in ["sim_self", "sim_node"] {
-        if flat.program.find(table).is_none() {
-            text += &format!("table {table}(Node: addr);\n");
-        }
-    }
-    // A shorter period would change the length of a simulated round.
-    let periods = flat
-        .program
-        .relations
-        .iter()
-        .filter_map(|relation| match relation.kind {
-            RelKind::Event { timer_ns } => timer_ns,
-            _ => None,
-        });
-    let period = periods.min().unwrap_or(RESEND_NS);
-    text += &rules::comment(&format!(
-        "Unacknowledged messages are resent after 1, 2, 4, .. periods in which their receiver has acknowledged nothing new, and every {SLOW_RESEND_PERIODS} periods."
-    ));
-    for (name, ns) in [
-        ("resend_timer", period),
-        (
-            "slow_resend_timer",
-            period.saturating_mul(SLOW_RESEND_PERIODS),
-        ),
-    ] {
-        text += &match ns % 1_000_000 {
-            0 => format!("timer {name}({}ms);\n", ns / 1_000_000),
-            _ => format!("timer {name}({ns}ns);\n"),
-        };
-    }
-    text += &rules::generate(&flat, &plan, roles)?;
+    let mut text = flat.rewritten(&plan) + &rules::generate(&flat, &plan, roles)?;
     // The program may have a name that the added rules need.
     let program = files::compile(&[source(&text)])?;
     for rule in &program.rules {

@@ -325,6 +325,10 @@ fn what_cannot_be_sealed_is_ordered_with_a_reason() {
             "by a different key",
         ),
         (
+            "out(0, N) :- tick(_), N := count<*> { stored(_, _) };",
+            "NOT RESOLVED for tick",
+        ),
+        (
             "table last(K: int, V: int) keys(K); last(K, V) :- item(_, K, V); out(K, T) :- ask(_, K), sys_tick(_, T);",
             "NOT RESOLVED",
         ),

@@ -1,6 +1,6 @@
 //! Chooses between sealing and ordering for each message.
 
-use super::Flat;
+use super::flat::Flat;
 use crate::order::flow::{Flow, atoms};
 use crate::order::points::{Kind, Partition, Point};
 use overlog::ast;
@@ -86,6 +86,13 @@ impl<'a> Planner<'a, '_> {
         Vec::from_iter(names).join(", ")
     }
 
+    fn is_timer(&self, id: RelId) -> bool {
+        matches!(
+            self.flat.program.relation(id).kind,
+            RelKind::Event { timer_ns: Some(_) }
+        )
+    }
+
     fn resolve(&mut self, index: usize, point: &Point, always_order: bool) {
         let Some(rule) = self.flat.program.rules.get(point.rule_index) else {
             return;
@@ -97,7 +104,7 @@ impl<'a> Planner<'a, '_> {
         let read = atoms(&rule.body).into_iter().map(|atom| atom.rel);
         let reached = read.chain(is_write.then_some(rule.head.rel));
         let sources = BTreeSet::from_iter(reached.flat_map(|id| self.flow.sources_of(id)));
-        let (messages, inputs): (Vec<RelId>, Vec<RelId>) = sources
+        let (messages, mut inputs): (Vec<RelId>, Vec<RelId>) = sources
             .into_iter()
             .partition(|id| self.messages.contains(id));
         let choice = if messages.is_empty() {
@@ -119,9 +126,11 @@ impl<'a> Planner<'a, '_> {
                     self.unsealable.insert(index, why.clone());
                     self.plan.ordered.extend(&messages);
                     let mut text = format!("Ordered {}, because {why}.", self.names(&messages));
+                    let read = atoms(&rule.body).into_iter().map(|atom| atom.rel);
+                    inputs.extend(read.filter(|id| self.is_timer(*id)));
                     if !inputs.is_empty() {
                         text += &format!(
-                            " NOT RESOLVED for the inputs {}, which reach only one node.",
+                            " NOT RESOLVED for {}, which the sequencer does not see.",
                             self.names(&inputs)
                         );
                     }
@@ -224,13 +233,7 @@ impl<'a> Planner<'a, '_> {
         let (trigger, None) = (events.next(), events.next()) else {
             return Err("the rule needs several events in one tick".to_owned());
         };
-        let is_timer = |id| {
-            matches!(
-                program.relation(id).kind,
-                RelKind::Event { timer_ns: Some(_) }
-            )
-        };
-        let trigger = trigger.filter(|atom| !is_timer(atom.rel));
+        let trigger = trigger.filter(|atom| !self.is_timer(atom.rel));
         if let Some(atom) = trigger
             && let sources = self.flow.sources_of(atom.rel)
             && sources.iter().any(|id| sealed.contains(id))

@@ -1,7 +1,7 @@
 //! The text of the rules for sealing and ordering.
 
+use super::flat::Flat;
 use super::plan::{Plan, Wait};
-use super::{Flat, Roles};
 use crate::error::{Result, invalid};
 use overlog::Value;
 use overlog::ast::Item;
@@ -15,9 +15,27 @@ const RESERVED: [&str; 7] = [
     "Consumer", "From", "Key", "Messages", "Received", "Rows", "To",
 ];
 const COMMENT_WIDTH: usize = 120;
+/// The period of the timer for resending, unless the program has a timer of its own.
+const RESEND_NS: i64 = 100_000_000;
+/// Other traffic to a receiver delays the repetition of a lost message by at most this many periods.
+const SLOW_RESEND_PERIODS: i64 = 64;
+
+/// What only the program's author knows. A setting with a message applies to that one, and others to all.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Roles {
+    /// The nodes that send a sealed message, or the name of its key if that is the sender's address. By default, all.
+    pub producers: Vec<(Option<String>, Vec<String>)>,
+    /// The event and column by which a producer closes a key. By default, a new input event.
+    pub closes: Vec<(Option<String>, (String, String))>,
+    /// By default, the node with the first name.
+    pub sequencer: Option<String>,
+    /// Uses ordering even where sealing suffices.
+    pub always_order: bool,
+}
 
 /// Comment lines with this text.
-pub(super) fn comment(text: &str) -> String {
+fn comment(text: &str) -> String {
     let (mut lines, mut line) = (String::new(), "//".to_owned());
     for word in text.split_whitespace() {
         if line.len() + 1 + word.len() > COMMENT_WIDTH {
@@ -249,9 +267,48 @@ fn ordering(flat: &Flat, id: RelId) -> String {
     )
 }
 
+/// The reasons, and the declarations that sealing and ordering share.
+fn preamble(flat: &Flat, plan: &Plan<'_>) -> String {
+    let mut text = "\n// Coordination:\n".to_owned();
+    for reason in &plan.reasons {
+        text += &comment(&format!("- {reason}"));
+    }
+    for table in ["sim_self", "sim_node"] {
+        if flat.program.find(table).is_none() {
+            text += &format!("table {table}(Node: addr);\n");
+        }
+    }
+    // A shorter period would change the length of a simulated round.
+    let periods = flat
+        .program
+        .relations
+        .iter()
+        .filter_map(|relation| match relation.kind {
+            RelKind::Event { timer_ns } => timer_ns,
+            _ => None,
+        });
+    let period = periods.min().unwrap_or(RESEND_NS);
+    text += &comment(&format!(
+        "Unacknowledged messages are resent after 1, 2, 4, .. periods in which their receiver has acknowledged nothing new, and every {SLOW_RESEND_PERIODS} periods."
+    ));
+    for (name, ns) in [
+        ("resend_timer", period),
+        (
+            "slow_resend_timer",
+            period.saturating_mul(SLOW_RESEND_PERIODS),
+        ),
+    ] {
+        text += &match ns % 1_000_000 {
+            0 => format!("timer {name}({}ms);\n", ns / 1_000_000),
+            _ => format!("timer {name}({ns}ns);\n"),
+        };
+    }
+    text
+}
+
 /// The declarations and rules that a plan adds.
 pub(super) fn generate(flat: &Flat, plan: &Plan<'_>, roles: &Roles) -> Result<String> {
-    let mut text = String::new();
+    let mut text = preamble(flat, plan);
     for (id, key) in &plan.sealed {
         text += &sealing(flat, *id, *key, roles)?;
     }
