@@ -26,7 +26,11 @@ async fn next_number(reader: &mut ChangeReader) -> Result<Option<usize>> {
     let Some(record) = reader.next().await? else {
         return Ok(None);
     };
-    Ok(Some(str::from_utf8(&record.path[1..])?.parse()?))
+    Ok(Some(
+        str::from_utf8(&record.path)?
+            .trim_start_matches('/')
+            .parse()?,
+    ))
 }
 
 #[test]

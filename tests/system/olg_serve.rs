@@ -56,7 +56,7 @@ impl Node {
             lines.try_for_each(|line| sender.send(line))
         });
         let node = Node { child, lines };
-        ensure!(node.next()?["ready"] == name);
+        ensure!(node.next()?.get("ready") == Some(&json!(name)));
         Ok(node)
     }
 
@@ -82,11 +82,11 @@ impl Node {
         let mut rows = Vec::new();
         loop {
             let line = self.next()?;
-            if line["done"] == 1 {
+            if line.get("done").is_some() {
                 return Ok(rows);
             }
-            ensure!(line["relation"].is_string(), "{line}");
-            rows.push(line["values"].clone());
+            ensure!(line.get("relation").is_some(), "{line}");
+            rows.extend(line.get("values").cloned());
         }
     }
 
