@@ -51,7 +51,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             }
         }
         match state.as_str() {
-            _ if args.stop => Ok(()),
+            _ if args.stop || args.background => Ok(()),
             "stalled" => bail!(
                 "cannot balance the DataNodes to within {}%: the remaining replicas are too large for the difference, \
                  belong to open or under-replicated files, or must stay on their host or rack; give the hosts \

@@ -86,11 +86,22 @@ fn disks_join_with_one_token_and_fail_and_leave_one_by_one() -> Result<()> {
     configure("'b', 'c'")?;
     service.signal(Signal::HUP)?;
     expect_live(&env, &address, "disk ssd")?;
-    let status = admin(
+    // No other host can take the replicas. The full pipe delays the command until the NameNode has noticed.
+    let reports = admin(
         &env,
         &address,
-        "$BOOMFS datanode maintenance --host big --background; $BOOMFS status",
+        "{ head -c 65536 /dev/zero; $BOOMFS datanode maintenance --host big --background --json 2>&1; echo ended; } |
+         { for _ in $(seq 300); do
+               [ $($BOOMFS query --json '? drain_status(Node);' | grep -o blocked | wc -l) = 2 ] && break
+               sleep 0.2
+           done
+           tr -d '\\0'; }",
     )?;
+    ensure!(
+        reports.contains("\"blocked\"") && reports.ends_with("ended"),
+        "{reports}"
+    );
+    let status = admin(&env, &address, "$BOOMFS status")?;
     ensure!(status.contains("host big: 2 of 3 disks live"), "{status}");
     assert_eq!(
         admin(&env, &address, "$BOOMFS datanode resume --host big | wc -l")?,

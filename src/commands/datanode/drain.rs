@@ -144,7 +144,9 @@ async fn wait(client: &Client, node: u64, json: bool, background: bool) -> anyho
     };
     let last = follow(json, poll, |now| background || now.state != "copying").await?;
     let mode = &last.mode;
-    match last.state.as_str() {
+    // The state that a single poll finds is a matter of timing, so it does not decide the exit code.
+    let outcome = if background { "" } else { last.state.as_str() };
+    match outcome {
         "blocked" if mode == "drain" && has_open_restore(client).await? => bail!(
             "the drain of DataNode {node} is blocked: {} replica(s) have nowhere to go, or belong to no file and are \
              kept until the open restore is finished; see `boomfs restore status`",
@@ -159,7 +161,7 @@ async fn wait(client: &Client, node: u64, json: bool, background: bool) -> anyho
                 .await
                 .map_or(String::new(), |cause| format!("; {cause}"))
         ),
-        "down" if mode == "drain" && !background => bail!(
+        "down" if mode == "drain" => bail!(
             "DataNode {node} is down, so its blocks are re-replicated from other DataNodes; start it to continue the \
              drain, or run `boomfs datanode remove {node}`"
         ),
