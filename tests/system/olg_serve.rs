@@ -1,5 +1,7 @@
 //! `boomfs olg serve` (docs/SERVING.md).
 
+mod faults;
+
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Port, TestEnv, eventually};

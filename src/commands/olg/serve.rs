@@ -6,10 +6,11 @@
 mod lines;
 mod members;
 mod network;
+mod stdout;
 mod storage;
 
 use crate::errors::{from_analysis, usage};
-use crate::log::note;
+use crate::log::{self, note};
 use crate::output;
 use anyhow::Context;
 use boomfs_io::Io;
@@ -26,12 +27,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use stdout::Stdout;
 use storage::Storage;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The node takes no input while this many runs wait for the disk.
 const MAX_WAITING_RUNS: usize = 4_096;
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
+/// How long a node that stops waits for the reader of its stdout.
+const LAST_OUTPUT: Duration = Duration::from_secs(5);
 const MIN_PERIOD_NS: u64 = 1_000_000;
 
 #[derive(clap::Args, Debug)]
@@ -79,6 +83,7 @@ struct Server {
     node: Node,
     storage: Storage,
     network: Network,
+    stdout: Stdout,
     timers: Vec<Timer>,
     waiting: VecDeque<Effects>,
     /// Messages that have returned from the disk.
@@ -196,8 +201,8 @@ impl Server {
         }
     }
 
-    /// Carries out the effects whose changes are on disk. Returns whether stdout still has a reader.
-    fn release(&mut self) -> anyhow::Result<bool> {
+    /// Carries out the effects whose changes are on disk.
+    fn release(&mut self) {
         let (durable, mut printed) = (self.storage.durable(), String::new());
         while let Some(effects) = self
             .waiting
@@ -210,7 +215,7 @@ impl Server {
                 .extend(Some(effects.to_disk).filter(|rows| !rows.is_empty()));
             printed += &effects.printed;
         }
-        Ok(printed.is_empty() || output::to_reader(printed.as_bytes())?)
+        self.stdout.print(&printed);
     }
 
     /// Runs until a signal arrives or stdout is closed.
@@ -224,14 +229,14 @@ impl Server {
         loop {
             // A checkpoint may be all that stores the last run.
             self.storage.checkpoint_if_due(&mut self.node).await?;
-            if !self.release()? {
-                break;
-            }
+            self.release();
             let next_entry = self
                 .waiting
                 .front()
                 .map_or(u64::MAX, |effects| effects.entry);
-            let has_room = self.waiting.len() < MAX_WAITING_RUNS && !self.storage.is_behind();
+            let has_room = self.waiting.len() < MAX_WAITING_RUNS
+                && !self.storage.is_behind()
+                && !self.stdout.is_behind();
             let due_ns = self.timers.iter().map(|timer| timer.due_ns).min();
             let pause = Duration::from_nanos(due_ns.unwrap_or(0).saturating_sub(self.io.mono_ns()));
             // A branch that is always ready would otherwise keep a sleep from ever completing.
@@ -242,6 +247,9 @@ impl Server {
             let is_congested = self.network.is_congested();
             tokio::select! {
                 stored = self.storage.wait_durable(next_entry) => stored?,
+                has_reader = self.stdout.written(), if self.stdout.is_writing() => if !has_reader? {
+                    break;
+                },
                 () = self.io.sleep(pause), if has_room && due_ns.is_some() => {}
                 () = async {}, if has_room && !self.returned.is_empty() => {
                     let rows = self.returned.pop_front().unwrap_or_default();
@@ -255,7 +263,11 @@ impl Server {
             }
         }
         self.storage.close().await?;
-        self.release().map(drop)
+        self.release();
+        let flushed = tokio::time::timeout(LAST_OUTPUT, self.stdout.flush()).await;
+        flushed.ok().context(
+            "the last output is lost because stdout is not being read; the tables are stored",
+        )?
     }
 }
 
@@ -307,6 +319,7 @@ async fn start(args: &Args) -> anyhow::Result<Server> {
         timers: timers.collect(),
         waiting: VecDeque::new(),
         returned: VecDeque::new(),
+        stdout: Stdout::default(),
         io,
         members,
         program,
@@ -324,5 +337,9 @@ async fn start(args: &Args) -> anyhow::Result<Server> {
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("cannot start threads")?;
-    runtime.block_on(async { start(args).await?.serve().await })
+    log::write_in_background();
+    let served = runtime.block_on(async { start(args).await?.serve().await });
+    // A thread that is blocked on stdout must not delay the exit.
+    runtime.shutdown_background();
+    served
 }

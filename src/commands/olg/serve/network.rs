@@ -8,7 +8,7 @@ use super::members::Members;
 use crate::log::note;
 use anyhow::{Context, anyhow, bail, ensure};
 use boomfs_io::trust::{Authority, Credentials, Keys, Principal, digest, digest_number};
-use boomfs_io::{Io, Stream};
+use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots};
 use boomfs_wire::frame::write_flushed;
 use overlog::ir::{Program, RelId};
 use overlog::{Row, Value, packed};
@@ -34,6 +34,8 @@ const QUEUE_BYTES: usize = 16 << 20;
 /// Input lines wait while this many bytes wait for a connected node.
 const CONGESTED_BYTES: usize = 256 << 10;
 const RECEIVED_BATCHES: usize = 16;
+/// Connections in their handshake, in total and from one host. With the peers, they fit the usual 1,024 open files.
+const MAX_UNAUTHENTICATED: (usize, usize) = (256, 64);
 /// The number of different warnings that are printed.
 const MAX_WARNINGS: usize = 1_000;
 
@@ -203,9 +205,15 @@ impl Shared {
         Some(rows)
     }
 
-    async fn receive(&self, stream: Stream, received: mpsc::Sender<Rows>) -> anyhow::Result<()> {
-        let greeted = self.io.greet(stream, HANDSHAKE).await;
+    async fn receive(
+        &self,
+        stream: Stream,
+        mut slot: ConnectionSlot,
+        received: mpsc::Sender<Rows>,
+    ) -> anyhow::Result<()> {
+        let greeted = slot.during(self.io.greet(stream, HANDSHAKE)).await?;
         let mut stream = greeted.map_err(|why| self.explain(why))?;
+        drop(slot);
         self.compare_programs(&mut stream).await?;
         let mut stream = BufReader::new(stream);
         while let Ok(length) = stream.read_u64_le().await {
@@ -222,6 +230,27 @@ impl Shared {
             }
         }
         Ok(())
+    }
+
+    async fn accept(self: Arc<Self>, listener: Listener, received: mpsc::Sender<Rows>) {
+        let slots = UnauthenticatedSlots::new(MAX_UNAUTHENTICATED.0, MAX_UNAUTHENTICATED.1);
+        loop {
+            let (stream, from) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(why) => {
+                    self.warn(format!("cannot accept connections: {why}"));
+                    self.io.sleep(HANDSHAKE).await;
+                    continue;
+                }
+            };
+            let (own, slot, received) = (Arc::clone(&self), slots.take(&from), received.clone());
+            boomfs_io::spawn(async move {
+                if let Err(why) = own.receive(stream, slot, received).await {
+                    let host = from.rsplit_once(':').map_or("", |(host, _)| host);
+                    own.warn(format!("refused a connection from {host}: {why}"));
+                }
+            });
+        }
     }
 }
 
@@ -265,18 +294,8 @@ impl Network {
                 }
             }
         });
-        let (own, (sender, received)) = (Arc::clone(&shared), mpsc::channel(RECEIVED_BATCHES));
-        boomfs_io::spawn(async move {
-            while let Ok((stream, from)) = listener.accept().await {
-                let (own, sender) = (Arc::clone(&own), sender.clone());
-                boomfs_io::spawn(async move {
-                    if let Err(why) = own.receive(stream, sender).await {
-                        let host = from.rsplit_once(':').map_or("", |(host, _)| host);
-                        own.warn(format!("refused a connection from {host}: {why}"));
-                    }
-                });
-            }
-        });
+        let (sender, received) = mpsc::channel(RECEIVED_BATCHES);
+        boomfs_io::spawn(Arc::clone(&shared).accept(listener, sender));
         let queues = (0..members.all.len()).map(|peer| {
             let ((batches, receiver), backlog) =
                 (mpsc::unbounded_channel(), Arc::<Backlog>::default());
