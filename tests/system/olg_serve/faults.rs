@@ -1,4 +1,5 @@
 //! Served nodes whose disk, stdout or port misbehaves.
+#![allow(clippy::disallowed_types)] // The silent connections are real ones.
 
 use super::{Node, REGISTER, arguments, prepare, warns};
 use crate::{MINUTE, test_env};
