@@ -34,8 +34,13 @@ pub(crate) use note;
 
 /// The implementation of [`note!`].
 pub fn line(text: String) {
-    submit((text + "\n").as_bytes());
+    queue_line(text);
     flush();
+}
+
+/// Like [`note!`], but a server does not wait until the line is written.
+pub fn queue_line(text: String) {
+    submit((text + "\n").as_bytes());
 }
 
 /// Starts the log on stderr.

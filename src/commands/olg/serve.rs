@@ -129,15 +129,15 @@ impl Server {
             effects.printed += &lines::row("violation", name, row);
         }
         for (rule, why) in &output.errors {
-            note!(
+            log::queue_line(format!(
                 "boomfs: warning: rule {rule} failed: {}",
                 output::plain(why)
-            );
+            ));
         }
         output
             .watch
             .iter()
-            .for_each(|line| note!("{}", output::plain(line)));
+            .for_each(|line| log::queue_line(output::plain(line)));
         effects
     }
 
@@ -150,7 +150,9 @@ impl Server {
     fn deliver(&mut self, events: Rows) {
         match self.run(events) {
             Ok(effects) => self.waiting.push_back(effects),
-            Err(why) => note!("boomfs: warning: messages or timers had no effect: {why}"),
+            Err(why) => log::queue_line(format!(
+                "boomfs: warning: messages or timers had no effect: {why}"
+            )),
         }
     }
 

@@ -158,6 +158,27 @@ fn a_node_whose_stdout_is_not_read_obeys_sigterm() -> Result<()> {
 }
 
 #[test]
+fn a_node_whose_stderr_is_not_read_continues() -> Result<()> {
+    let env = test_env()?;
+    let _ports = prepare(
+        &env,
+        "event put(N: int); table t(N: int); t(1 / N) :- put(N);",
+        None,
+    )?;
+    env.script("mkfifo a.err")?.ok()?;
+    let _unread = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(env.path("a.err"))?;
+    let mut node = Node::start(&env, "a")?;
+    // The warnings about these lines exceed the capacity of a pipe.
+    node.write(&b"{\"relation\": \"put\", \"values\": [0]}\n".repeat(1_500))?;
+    node.give("put", json!([1]))?;
+    assert_eq!(node.dump("t")?, [json!([1])]);
+    Ok(())
+}
+
+#[test]
 fn silent_connections_do_not_keep_peers_out() -> Result<()> {
     let env = test_env()?;
     let [_a, port, _r] = prepare(&env, REGISTER, None)?;

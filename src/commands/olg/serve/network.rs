@@ -5,7 +5,7 @@
 //! the packed name of its relation and the packed row.
 
 use super::members::Members;
-use crate::log::note;
+use crate::log::{self, note};
 use anyhow::{Context, anyhow, bail, ensure};
 use boomfs_io::trust::{Authority, Credentials, Keys, Principal, digest, digest_number};
 use boomfs_io::{ConnectionSlot, Io, Listener, Stream, UnauthenticatedSlots};
@@ -102,7 +102,7 @@ impl Shared {
     fn warn(&self, text: String) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         if warnings.len() < MAX_WARNINGS && warnings.insert(text.clone()) {
-            note!("boomfs: warning: {text}");
+            log::queue_line(format!("boomfs: warning: {text}"));
         }
     }
 
