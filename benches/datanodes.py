@@ -34,7 +34,7 @@ class Cluster(Processes):
         self.mount.mkdir()
         self.start("mount", binary, "mount", self.mount, self.find)
         cleanup.callback(self.run, "umount", "-l", self.mount)
-        # With huge pages, a thousand DataNodes would not fit in memory.
+        # A thousand DataNodes have no room for the huge pages of their start.
         self.environment["MIMALLOC_ALLOW_THP"] = "0"
 
     def grow(self, datanodes: int) -> None:

@@ -19,6 +19,7 @@ mod errors;
 mod host;
 mod http;
 mod log;
+mod memory;
 mod options;
 mod output;
 mod recovery;
@@ -79,6 +80,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             | Command::Gateway(_)
             | Command::Observer(_)
     ) {
+        memory::defer_huge_pages(memory::LARGE_BYTES);
         log::write_in_background();
     }
     raise_open_files();

@@ -1,5 +1,6 @@
 //! The counters of each role under their Prometheus names.
 
+use crate::memory;
 use boomfs_client::Client;
 use boomfs_console::metrics::Sample::{self, Counter, Gauge, Histogram};
 use boomfs_console::metrics::{Snapshot, Source};
@@ -197,7 +198,7 @@ pub fn process() -> Source {
         for (name, sample, help) in [
             ("process_start_time_seconds", Some(Gauge(started)), "When the process began to serve, since the epoch."),
             ("process_cpu_seconds", Some(Counter(cpu)), "User and system CPU time."),
-            ("process_resident_memory_bytes", resident_bytes().map(Gauge), "Resident memory."),
+            ("process_resident_memory_bytes", memory::resident_bytes().map(|bytes| Gauge(bytes as f64)), "Resident memory."),
             ("process_open_fds", open.map(|n| Gauge(n as f64)), "Open file descriptors."),
             ("process_max_fds", limit.map(|n| Gauge(n as f64)), "The limit of open file descriptors."),
         ] {
@@ -206,12 +207,4 @@ pub fn process() -> Source {
             }
         }
     })
-}
-
-fn resident_bytes() -> Option<f64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0)
 }
