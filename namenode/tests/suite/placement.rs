@@ -3,6 +3,7 @@
 use crate::datanodes::{Nodes, file, pass};
 use crate::driver::*;
 use crate::helpers::*;
+use overlog::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hosts and racks of nodes.
@@ -298,5 +299,26 @@ fn placement_converges_as_datanodes_join_and_leave() {
                 "{having:?} of {living:?}"
             );
         }
+    }
+}
+
+#[test]
+fn the_first_block_of_a_new_file_has_the_class_of_its_directory() {
+    let (mut c, mut a, nodes, _) = cluster(1, &[("a", "r"), ("b", "r")]);
+    let (conn, ssd) = &nodes[1];
+    let labels = list([s("ssd"), b(false)]);
+    c.feed("reports_labels", vec![Value::addr(conn), i(*ssd), labels]);
+    let fast = c.attr(&mut a, mkdir(1, "fast")).ino;
+    let policy = "trusted.hdfs.storage_policy";
+    c.ok(&mut a, setxattr(fast, policy, Some(s("ALL_SSD")), None));
+    let below = c.attr(&mut a, mkdir(fast, "below")).ino;
+    for name in ["f", "g", "h"] {
+        let creates = [1, fast, below].map(|dir| crate::blocks::create_with_block(dir, name));
+        let first_block = |answer: Answer| {
+            let block = [&[s("block")], answer.unwrap()[2].as_list().unwrap()].concat();
+            Block::from(block.as_slice()).nodes
+        };
+        let placed = Vec::from_iter(c.batch(&mut a, &creates).into_iter().map(first_block));
+        assert_eq!(placed, [[nodes[0].1], [*ssd], [*ssd]]);
     }
 }
