@@ -66,6 +66,12 @@ mod delegations;
 #[path = "suite/existing_directories.rs"]
 mod existing_directories;
 
+#[path = "suite/adoption.rs"]
+mod adoption;
+
+#[path = "suite/stripes.rs"]
+mod stripes;
+
 #[path = "suite/fencing.rs"]
 mod fencing;
 

@@ -88,6 +88,15 @@ pub fn with_limit(name: &str, low: usize) -> (Driver, usize) {
     if scale() >= 10 {
         return (without_invariants(), limit(name));
     }
+    (lowered("checked.olg", name, low), low)
+}
+
+/// A new store without invariants in which a limit is `low`.
+pub fn with_limit_unchecked(name: &str, low: usize) -> Driver {
+    lowered("main.olg", name, low)
+}
+
+fn lowered(main: &str, name: &str, low: usize) -> Driver {
     let [shipped, lowered] = [limit(name), low].map(|value| format!("const {name} = {value};"));
     let mut sources = Sources::new();
     for (file, text) in FILES {
@@ -96,9 +105,9 @@ pub fn with_limit(name: &str, low: usize) -> (Driver, usize) {
     sources.add("invariants.olg", include_str!("invariants.olg"));
     let both = "include \"main.olg\"; include \"invariants.olg\";";
     sources.add("checked.olg", both);
-    let compiled = compile("checked.olg", &sources, &[], CompileOptions::default());
+    let compiled = compile(main, &sources, &[], CompileOptions::default());
     let (program, _) = compiled.unwrap_or_else(|errors| panic!("{}", errors.render()));
-    (Driver::running(Arc::new(program)).configured(1), low)
+    Driver::running(Arc::new(program)).configured(1)
 }
 
 impl Driver {

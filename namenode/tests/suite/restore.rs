@@ -6,7 +6,7 @@ use crate::helpers::*;
 use overlog::Value;
 
 /// The time of the restore, in microseconds since 2026.
-const AGE: i64 = 31_000_000_000_000;
+pub const AGE: i64 = 31_000_000_000_000;
 /// The certificate that the restore issues.
 const ADMIN: i64 = 4242;
 
@@ -49,7 +49,7 @@ fn returns(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]
     c.report(conn, *node, (true, true), has);
 }
 
-fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
+pub fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
     let revoked = list(revoked.iter().copied().map(i));
     c.feed(
         "reports_revoked",
@@ -79,7 +79,7 @@ fn refusal(c: &mut Driver, certificate_id: i64) -> Option<String> {
     refusal.into_iter().next()
 }
 
-fn finish(force: bool) -> Command {
+pub fn finish(force: bool) -> Command {
     cmd("finish_restore", 0, "", [b(force)])
 }
 

@@ -149,7 +149,6 @@ fn a_restored_file_adopts_the_copy_of_a_block_that_is_gone() {
             (newer + 2, 2, 110),
         ],
     );
-    assert_eq!(c.count_sent("d1", "order_report_positions"), 1);
     let positions =
         [[newer, gone, 0], [newer + 1, gone, 0], [newer + 2, kept, 0]].map(|at| list(at.map(i)));
     c.feed(

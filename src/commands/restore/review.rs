@@ -1,6 +1,6 @@
 //! `boomfs restore status` and `boomfs restore finish`: what differs from the restored metadata, and accepting it.
 
-use crate::admin::queries::{each_row, rows};
+use crate::admin::queries::{each_row, optional_rows, rows};
 use crate::admin::state::{self, await_safe_mode_end};
 use crate::admin::{ADMIN, detached, partitions};
 use crate::errors::Tally;
@@ -10,6 +10,7 @@ use anyhow::{Context, bail, ensure};
 use boomfs_client::{Client, Partition, QueryRequest};
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// The subcommands of `boomfs restore`.
 #[derive(clap::Subcommand, Debug)]
@@ -44,6 +45,9 @@ const TOTALS: &str = "? r(Since, Waiting, Blocks, Bytes, Missing) :- restoring(S
     Missing := count<*> { under_replicated(Block, 0), block(Block, Ino, Length: Size), Size > 0,
         notin inode(Ino, Nlink: 0) };";
 
+/// A separate query, because a NameNode of 0.2.0 lacks the relation.
+const REPORTING: &str = "? r(Node) :- awaited_position_report(Node);";
+
 const CHANGES: &str = r#"lacks(Ino) :- missing(Block, Ino), block(Block, Length: Length), Length > 0;
     change(Ino, "missing") :- lacks(Ino);
     change(Ino, How) :- changed_since_backup(Ino, How), notin lacks(Ino);
@@ -53,7 +57,7 @@ const CHANGES: &str = r#"lacks(Ino) :- missing(Block, Ino), block(Block, Length:
 #[derive(Deserialize)]
 struct Totals {
     since_ns: i64,
-    waiting: Vec<u64>,
+    waiting: BTreeSet<u64>,
     newer_blocks: u64,
     newer_bytes: u64,
     missing_blocks: u64,
@@ -127,10 +131,13 @@ async fn each_open(
 
 async fn totals(client: &Client) -> anyhow::Result<Totals> {
     await_safe_mode_end(client).await?;
-    match rows(client, TOTALS).await?.pop() {
-        Some(totals) => Ok(totals),
-        None => bail!("the restore has just been finished"),
-    }
+    let Some(mut totals) = rows::<Totals>(client, TOTALS).await?.pop() else {
+        bail!("the restore has just been finished");
+    };
+    let reporting = optional_rows::<(u64,)>(client, REPORTING).await?;
+    let waiting = &mut totals.waiting;
+    waiting.extend(reporting.into_iter().map(|(node,)| node));
+    Ok(totals)
 }
 
 async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Result<()> {

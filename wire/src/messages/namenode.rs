@@ -341,7 +341,8 @@ pub enum ToNameNode {
         /// How far it is.
         state: CodingState,
     },
-    /// Some of the stripes of which a DataNode has parts, after [`Order::ReportPositions`].
+    /// Some of the stripes of which a DataNode has parts, after [`Order::ReportPositions`]. An empty list ends the
+    /// answer to that order.
     Stripes {
         /// The stripes, as their labels describe them.
         stripes: Vec<Stripe>,

@@ -59,7 +59,8 @@ impl Reader {
         node: u64,
         stripes: &[Stripe],
     ) -> Result<(), Disconnect> {
-        for some in stripes.chunks(super::CHANGES_PIECE) {
+        let end_of_report = stripes.is_empty().then_some(stripes);
+        for some in stripes.chunks(super::CHANGES_PIECE).chain(end_of_report) {
             let mut row = Packer::new();
             row.conn(self.conn.id).uint(node).open();
             for stripe in some {
