@@ -154,6 +154,30 @@ fn a_backup_finds_the_data_of_later_conversions() -> Result<()> {
 }
 
 #[test]
+fn a_restore_that_is_finished_at_once_discards_no_part() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--block-size=128KiB"])?;
+    up.sh("head -c 9M /dev/urandom >../f; cp ../f f; sync f
+        boomfs backup ../backup; boomfs fs setec --wait 2+1 /f")?;
+    eventually(MINUTE, "the deletion of the replicas", || {
+        ensure!(query(&up, "? r(Block) :- stripe(Block), replica(Block);")?.is_empty());
+        Ok(())
+    })?;
+    up.stop()?;
+    env.script("$BOOMFS restore backup --data data --replace")?
+        .ok()?;
+    let up = Up::start(&env, &[])?;
+    let finished = eventually(MINUTE, "the end of the restore", || {
+        up.sh("boomfs restore finish --discard --json")
+    })?;
+    let totals: serde_json::Value = serde_json::from_str(&finished)?;
+    assert_eq!([&totals["newer_blocks"], &totals["missing_blocks"]], [0, 0]);
+    up.sh("boomfs fs cat /f | cmp - ../f")?;
+    up.stop()
+}
+
+#[test]
 fn a_restore_keeps_the_rest_of_a_block_that_was_truncated_later() -> Result<()> {
     require_fuse!();
     let env = test_env()?;

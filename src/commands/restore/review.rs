@@ -4,6 +4,7 @@ use crate::admin::queries::{each_row, optional_rows, rows};
 use crate::admin::state::{self, await_safe_mode_end};
 use crate::admin::{ADMIN, detached, partitions};
 use crate::errors::Tally;
+use crate::log::note;
 use crate::options::ClusterOptions;
 use crate::{connection, output};
 use anyhow::{Context, bail, ensure};
@@ -11,6 +12,7 @@ use boomfs_client::{Client, Partition, QueryRequest};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 /// The subcommands of `boomfs restore`.
 #[derive(clap::Subcommand, Debug)]
@@ -28,7 +30,7 @@ pub enum Command {
         /// Delete the blocks that are newer than the backup, and record missing blocks as lost
         #[arg(long)]
         discard: bool,
-        /// Do not wait for DataNodes that have not reported since the restore
+        /// Do not wait for DataNodes that have not reported since the restore, nor for files to adopt their blocks
         #[arg(long)]
         force: bool,
         /// Print one JSON object
@@ -45,8 +47,11 @@ const TOTALS: &str = "? r(Since, Waiting, Blocks, Bytes, Missing) :- restoring(S
     Missing := count<*> { under_replicated(Block, 0), block(Block, Ino, Length: Size), Size > 0,
         notin inode(Ino, Nlink: 0) };";
 
-/// A separate query, because a NameNode of 0.2.0 lacks the relation.
-const REPORTING: &str = "? r(Node) :- awaited_position_report(Node);";
+/// Has a row while files may still adopt blocks. It is a query of its own, because a NameNode of 0.2.0 refuses it.
+const SEARCH: &str = "? r(Reporting) :- Reporting := list<Node> { awaited_position_report(Node) },
+    Passes := count<*> { is_adopting() }, Reporting != [] || Passes > 0;";
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(200);
 
 const CHANGES: &str = r#"lacks(Ino) :- missing(Block, Ino), block(Block, Length: Length), Length > 0;
     change(Ino, "missing") :- lacks(Ino);
@@ -61,6 +66,8 @@ struct Totals {
     newer_blocks: u64,
     newer_bytes: u64,
     missing_blocks: u64,
+    #[serde(skip)]
+    is_adopting: bool,
 }
 
 pub async fn run(command: Command) -> anyhow::Result<()> {
@@ -129,19 +136,33 @@ async fn each_open(
     tally.end().map(|()| any)
 }
 
-async fn totals(client: &Client) -> anyhow::Result<Totals> {
+/// Waits so long for the files to adopt their blocks, which would otherwise count as newer and as missing.
+async fn totals(client: &Client, patience: Duration) -> anyhow::Result<Totals> {
     await_safe_mode_end(client).await?;
+    let started = Instant::now();
+    let mut has_noted = false;
+    let search = loop {
+        let search = optional_rows::<(Vec<u64>,)>(client, SEARCH).await?.pop();
+        if search.is_none() || started.elapsed() >= patience {
+            break search;
+        }
+        if started.elapsed() > patience / 6 && !std::mem::replace(&mut has_noted, true) {
+            note!("boomfs: waiting for the restored files to adopt their newer blocks");
+        }
+        tokio::time::sleep(POLL).await;
+    };
     let Some(mut totals) = rows::<Totals>(client, TOTALS).await?.pop() else {
         bail!("the restore has just been finished");
     };
-    let reporting = optional_rows::<(u64,)>(client, REPORTING).await?;
-    let waiting = &mut totals.waiting;
-    waiting.extend(reporting.into_iter().map(|(node,)| node));
+    if let Some((reporting,)) = search {
+        totals.is_adopting = true;
+        totals.waiting.extend(reporting);
+    }
     Ok(totals)
 }
 
 async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Result<()> {
-    let totals = totals(client).await?;
+    let totals = totals(client, ADOPTION_TIMEOUT).await?;
     let mut changed = 0_u64;
     let print = |(path, ino, how): (String, u64, String)| {
         changed += 1;
@@ -172,7 +193,7 @@ async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Resu
         return output::json(&json!({
             "restoring": true, "time": since, "changed": changed, "missing_blocks": missing_blocks,
             "newer_blocks": newer_blocks, "newer_bytes": newer_bytes, "waiting_for": waiting,
-            "partition": partition,
+            "adopting": totals.is_adopting, "partition": partition,
         }));
     }
     output::line(&format!(
@@ -181,6 +202,9 @@ async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Resu
     ))?;
     let waiting: Vec<_> = waiting.iter().map(u64::to_string).collect();
     output::line(&match waiting.is_empty() {
+        true if totals.is_adopting => {
+            "this list is not final: files are still adopting newer blocks".to_owned()
+        }
         true => "to accept this state, run `boomfs restore finish`".to_owned(),
         false => format!(
             "this list is incomplete: waiting for DataNode {}",
@@ -196,7 +220,16 @@ async fn finish(
     force: bool,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let totals = totals(client).await?;
+    let patience = if force {
+        Duration::ZERO
+    } else {
+        ADOPTION_TIMEOUT
+    };
+    let totals = totals(client, patience).await?;
+    ensure!(
+        force || !totals.is_adopting,
+        "cannot finish the restore yet: files are still adopting blocks that were written or coded after the backup; see `boomfs restore status`, and repeat this command later"
+    );
     let (newer, missing) = (totals.newer_blocks, totals.missing_blocks);
     ensure!(
         discard || newer + missing == 0,
