@@ -184,3 +184,25 @@ fn many_copies_are_adopted_in_small_steps_behind_many_unneeded_ones() {
     let expected = Vec::from_iter(kept.iter().copied().chain(adopted));
     assert_eq!(r.archive.c.column("fileblock", 2), expected);
 }
+
+#[test]
+fn the_finish_waits_for_copies_after_the_removal_of_a_silent_datanode() {
+    let r = &mut Restored::new(without_invariants(), 1);
+    let (file, copy) = (r.archive.file, r.newer + 1);
+    let (live, silent) = (r.archive.nodes[..2].to_vec(), r.archive.nodes[2].1);
+    for (index, node) in live.iter().enumerate() {
+        r.archive.rejoin(index, &[(copy, 1, LENGTH)]);
+        lists(&mut r.archive.c, node, &[]);
+    }
+    let a = &mut r.archive.c.client("a");
+    pass(&mut r.archive.c, a, &live, 2);
+    let position = list([copy, file, 0].map(i));
+    r.send(0, "reports_block_positions", &[position]);
+    (0..2).for_each(|index| r.report_stripes(index, &[]));
+    pass(&mut r.archive.c, a, &live, 60);
+    let remove = cmd("remove_datanode", 0, "", [i(silent), b(true)]);
+    r.archive.c.ok(a, remove);
+    r.archive.nodes = live;
+    assert_eq!(r.finish(a, 5), Ok(vec![]));
+    assert_eq!(r.archive.c.column("fileblock", 2), [copy]);
+}
