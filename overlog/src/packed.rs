@@ -12,7 +12,9 @@
 
 use crate::value::{Type, Value};
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 /// The tag that ends a list.
 pub const LIST_END: u8 = 0x00;
@@ -26,8 +28,12 @@ const ADDR: u8 = 0x32;
 /// The tag that starts a list.
 pub const LIST: u8 = 0x40;
 
+/// An empty slice that is cheap to compare. `&[]` and an unallocated `Vec` point to an unmapped address, where the
+/// masked load in glibc's AVX-512 `memcmp` takes 176 ns instead of 2.
+pub(crate) const EMPTY: &[u8] = [0].split_at(0).0;
+
 /// A row: packed values, one after the other.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Default)]
 #[cfg_attr(feature = "engine", derive(serde::Serialize, serde::Deserialize))]
 pub struct Row(Box<[u8]>);
 
@@ -66,6 +72,41 @@ impl Row {
     /// The values.
     pub fn values(&self) -> Vec<Value> {
         unpack_all(&self.0)
+    }
+
+    /// The bytes to compare.
+    #[inline]
+    fn compared(&self) -> &[u8] {
+        if self.0.is_empty() { EMPTY } else { &self.0 }
+    }
+}
+
+impl PartialEq for Row {
+    #[inline]
+    fn eq(&self, other: &Row) -> bool {
+        self.compared() == other.compared()
+    }
+}
+
+impl Eq for Row {}
+
+impl PartialOrd for Row {
+    #[inline]
+    fn partial_cmp(&self, other: &Row) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Row {
+    #[inline]
+    fn cmp(&self, other: &Row) -> Ordering {
+        self.compared().cmp(other.compared())
+    }
+}
+
+impl Hash for Row {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
     }
 }
 
@@ -456,6 +497,14 @@ mod tests {
     fn followed(value: &Value) -> impl Iterator<Item = (Vec<u8>, usize)> {
         let row = Row::new(std::slice::from_ref(value));
         (0..10).map(move |rest| ([row.as_bytes(), &vec![0xff; rest]].concat(), rest))
+    }
+
+    #[test]
+    fn empty_rows_are_compared_at_a_mapped_address() {
+        let (empty, other) = (Row::default(), Row::new(&[Value::Bool(false)]));
+        assert!(empty.compared().as_ptr().addr() >= 4096);
+        assert_eq!(empty, Row::new(&[]));
+        assert!(empty < other && empty != other);
     }
 
     #[test]

@@ -131,7 +131,8 @@ impl<const KEYS: bool> Slab<KEYS> {
 
     pub(super) fn allocate(rows: usize, bytes: usize, hashed: bool) -> Self {
         Slab {
-            bytes: Vec::with_capacity(bytes),
+            // Empty rows also need an address: see `packed::EMPTY`.
+            bytes: Vec::with_capacity(bytes.max(8)),
             ends: OffsetList::with_capacity(rows),
             places: match hashed {
                 true => KeyIndex::allocate(rows),

@@ -7,7 +7,7 @@ use super::sink::Sink;
 use crate::engine::spine::{Batch, Diff, RowArranged, Tick};
 use crate::engine::tables::restore_order;
 use crate::ir::RelId;
-use crate::packed::Row;
+use crate::packed::{EMPTY, Row};
 use differential_dataflow::lattice::Lattice;
 use differential_dataflow::trace::implementations::BatchContainer;
 use differential_dataflow::{AsCollection, VecCollection};
@@ -89,7 +89,7 @@ pub(super) fn for_each_net_match<'a, T: Timestamp>(
 ) {
     let mut pending: Option<(&T, Diff)> = None;
     for (val, time, diff) in updates {
-        next.fill(&[]);
+        next.fill(EMPTY);
         if !pattern.bind(key, val, next) {
             continue;
         }

@@ -10,7 +10,7 @@ use super::pacing::Throttle;
 use super::pattern::{Pattern, Values};
 use crate::engine::spine::{Batch, Diff, RowArranged};
 use crate::engine::tables::Rows;
-use crate::packed::Row;
+use crate::packed::{EMPTY, Row};
 use differential_dataflow::AsCollection;
 use differential_dataflow::consolidation::consolidate_updates;
 use differential_dataflow::lattice::Lattice;
@@ -270,12 +270,12 @@ impl<T: Timestamp + Lattice> Iterator for BatchJoin<T> {
             self.next_key += 1;
             partners.clear();
             if self.keeps_all {
-                partners.push((&[][..], self.earliest.clone(), 1));
+                partners.push((EMPTY, self.earliest.clone(), 1));
             }
             for (batch, from) in &mut others {
                 let found = batch.storage.keys.seek(key, from);
                 for (val, time, diff) in found.into_iter().flat_map(|at| updates(*batch, at)) {
-                    let val = if self.keeps_all { &[] } else { val };
+                    let val = if self.keeps_all { EMPTY } else { val };
                     partners.push((val, time.join(&self.earliest), self.sign * diff));
                 }
             }
