@@ -2,7 +2,7 @@
 //! piece of each part. Data that matches its own chunk checksums but is wrong therefore never enters a decoder.
 
 use boomfs_io::trust::digest_number;
-use boomfs_wire::{BlockId, CHUNK, ErasureCode, Generation, PIECE, Stripe};
+use boomfs_wire::{BlockId, CHUNK, ErasureCode, Generation, PIECE, Stripe, chunk_checksum};
 
 /// The format and the codec.
 const MAGIC: &[u8; 8] = b"BOOMRS16";
@@ -18,7 +18,7 @@ pub(crate) struct Label {
 }
 
 pub(crate) fn chunk_checksums(data: &[u8]) -> Vec<u32> {
-    data.chunks(CHUNK).map(crc32c::crc32c).collect()
+    data.chunks(CHUNK).map(chunk_checksum).collect()
 }
 
 /// The checksum of a piece is that of its chunks' checksums, so it can be verified without reading the data again.

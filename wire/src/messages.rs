@@ -20,7 +20,7 @@ mod status;
 mod stripe;
 
 pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
-pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo};
+pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo, chunk_checksum};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
 pub use changes::{ChangeFilter, ChangePage, ChangePosition, ChangeRecord};

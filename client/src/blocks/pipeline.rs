@@ -6,7 +6,7 @@ use crate::limits;
 use crate::retry::Deadline;
 use boomfs_wire::{
     BlockId, BlockToken, CHUNK, Failure, FromDataNode, Generation, LocatedBlock, MAX_READ,
-    NodeAddr, NodeId, PacketRange, ToDataNode,
+    NodeAddr, NodeId, PacketRange, ToDataNode, chunk_checksum,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -339,7 +339,7 @@ pub fn checksums(offset: u64, bytes: &[u8]) -> Vec<u32> {
     first
         .into_iter()
         .chain(rest.chunks(CHUNK))
-        .map(crc32c::crc32c)
+        .map(chunk_checksum)
         .collect()
 }
 
@@ -353,7 +353,7 @@ mod tests {
         let sums = |parts: &[&[u8]]| {
             parts
                 .iter()
-                .map(|part| crc32c::crc32c(part))
+                .map(|part| chunk_checksum(part))
                 .collect::<Vec<_>>()
         };
         assert_eq!(

@@ -3,7 +3,7 @@
 use crate::blocks::connection::{DataConn, NodeError};
 use crate::blocks::pool::Pool;
 use crate::limits;
-use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, NodeAddr, ToDataNode, errno};
+use boomfs_wire::{CHUNK, FromDataNode, LocatedBlock, NodeAddr, ToDataNode, chunk_checksum, errno};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -118,7 +118,7 @@ pub fn verified(
         ));
     }
     for (at, (bytes, sum)) in body.chunks(CHUNK).zip(checksums).enumerate() {
-        if crc32c::crc32c(bytes) != *sum {
+        if chunk_checksum(bytes) != *sum {
             return Err(format!(
                 "the chunk at offset {} does not match its checksum",
                 start + at as u64 * chunk

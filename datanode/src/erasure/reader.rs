@@ -9,7 +9,7 @@ use crate::store::{Chunks, detached};
 use crate::stripe_cache::OpenStripe;
 use boomfs_wire::{
     BlockId, CHUNK, FromDataNode, Generation, LocatedBlock, LocatedStripe, MAX_READ, NodeAddr,
-    NodeId, PART_GENERATION, PIECE, Stripe, ToDataNode, ToNameNode,
+    NodeId, PART_GENERATION, PIECE, Stripe, ToDataNode, ToNameNode, chunk_checksum,
 };
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -367,7 +367,7 @@ impl StripeReader {
         }
         // The block may end within a chunk, which the part pads with zeros.
         if let (Some(last), Some(crc)) = (data.chunks(CHUNK).last(), crcs.last_mut()) {
-            *crc = crc32c::crc32c(last);
+            *crc = chunk_checksum(last);
         }
         Ok(Chunks {
             start,

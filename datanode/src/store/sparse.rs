@@ -3,7 +3,7 @@
 use super::journal::Image;
 use super::layout::{CHUNK64, Layout, chunks_of, decode_slots, encode_slots};
 use boomfs_io::File;
-use boomfs_wire::CHUNK;
+use boomfs_wire::{CHUNK, chunk_checksum};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -17,7 +17,7 @@ pub(super) struct Piece {
 
 impl Piece {
     pub fn new(chunk: u32, data: Bytes) -> Piece {
-        let crc = crc32c::crc32c(&data);
+        let crc = chunk_checksum(&data);
         Piece { chunk, data, crc }
     }
 
@@ -78,7 +78,7 @@ pub(super) async fn write_chunks(file: &File, layout: Layout, pieces: &[Piece]) 
 
 /// The checksum of a whole chunk of zeros.
 pub(super) fn zero_crc() -> u32 {
-    static CRC: LazyLock<u32> = LazyLock::new(|| crc32c::crc32c(&[0; CHUNK]));
+    static CRC: LazyLock<u32> = LazyLock::new(|| chunk_checksum(&[0; CHUNK]));
     *CRC
 }
 

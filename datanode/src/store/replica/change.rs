@@ -10,7 +10,7 @@ use crate::store::layout::{
 };
 use crate::store::sparse::{Piece, is_zero};
 use boomfs_io::File;
-use boomfs_wire::{CHUNK, Generation};
+use boomfs_wire::{CHUNK, Generation, chunk_checksum};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::sync::atomic::Ordering;
@@ -40,7 +40,7 @@ pub(crate) fn packet_matches(offset: u64, data: &[u8], crcs: &[u32]) -> bool {
                 return false;
             };
             rest = behind;
-            crc32c::crc32c(piece) == *crc
+            chunk_checksum(piece) == *crc
         })
 }
 
@@ -218,7 +218,7 @@ impl Replica {
             if let Some(place) = merged.get_mut(skip..skip + len) {
                 place.copy_from_slice(&bytes);
             }
-            let crc = crc32c::crc32c(&merged);
+            let crc = chunk_checksum(&merged);
             let data = merged.freeze();
             out.push(Piece { chunk, data, crc });
         }
@@ -324,7 +324,7 @@ impl Replica {
             let (old, _) = self.fetch_verified(chunk, chunk + 1, before).await?;
             let mut data = BytesMut::from(old.as_slice());
             data.resize(chunk_len(chunk, to), 0);
-            let crc = crc32c::crc32c(&data);
+            let crc = chunk_checksum(&data);
             let data = data.freeze();
             let length = chunk_start(chunk) + data.len() as u64;
             self.put(file, vec![Piece { chunk, data, crc }], length)

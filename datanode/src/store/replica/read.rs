@@ -9,7 +9,7 @@ use crate::store::layout::{
     encode_slots,
 };
 use crate::store::sparse::is_zero;
-use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, PART_GENERATION, Seek};
+use boomfs_wire::{CHUNK, FileRange, Generation, MAX_READ, PART_GENERATION, Seek, chunk_checksum};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -46,7 +46,7 @@ pub(super) fn first_mismatch(first: u32, data: &[u8], crcs: &[u32]) -> Option<u3
     let wrong = data
         .chunks(CHUNK)
         .zip(crcs)
-        .position(|(bytes, crc)| crc32c::crc32c(bytes) != *crc)?;
+        .position(|(bytes, crc)| chunk_checksum(bytes) != *crc)?;
     Some(first + u32::try_from(wrong).unwrap_or(0))
 }
 
@@ -183,7 +183,7 @@ impl Replica {
         let end = self.length_of(generation)?.min(end);
         let crcs = self.checksums(0, chunks_of(end - end % CHUNK64)).await;
         let crcs = crcs.map_err(|e| disk("cannot read the replica", self.block, &e))?;
-        let zeros = crc32c::crc32c(&[0; CHUNK]);
+        let zeros = chunk_checksum(&[0; CHUNK]);
         Ok(crcs.iter().filter(|crc| **crc == zeros).count() as u64 * CHUNK64)
     }
 
@@ -301,7 +301,7 @@ impl Replica {
         data.truncate(wanted);
         if let (Some(last), Some(crc)) = (data.chunks(CHUNK).last(), crcs.last_mut()) {
             // The range may end within the last chunk.
-            *crc = crc32c::crc32c(last);
+            *crc = chunk_checksum(last);
         }
         Ok((data, crcs))
     }
@@ -397,9 +397,9 @@ impl Replica {
 /// The checksums of chunks `first..end` in an all-zero replica of this length.
 pub(super) fn crcs_of_zeros(first: u32, end: u32, length: u64) -> Vec<u32> {
     let zeros = [0; CHUNK];
-    let whole = crc32c::crc32c(&zeros);
+    let whole = chunk_checksum(&zeros);
     let of = |chunk| match zeros.get(..chunk_len(chunk, length)) {
-        Some(part) if part.len() < CHUNK => crc32c::crc32c(part),
+        Some(part) if part.len() < CHUNK => chunk_checksum(part),
         _ => whole,
     };
     (first..end).map(of).collect()
