@@ -1,6 +1,8 @@
 //! NameNode throughput over a socket with a synced log, at 1 and 64 requests in flight, including the load generator's
 //! time. An argument such as `create+close/64` selects one concurrency and ends each round after that operation.
 //!
+//! Files with a block have three replicas on mock DataNodes, which store no data.
+//!
 //! With a baseline, two clusters take turns at every operation, so that a change in the machine's speed
 //! affects all alike. A turn starts when all NameNodes are idle.
 //!
@@ -16,6 +18,7 @@
 //! includes the load generator's.
 #![allow(clippy::disallowed_methods, reason = "benches measure a real machine")]
 
+mod datanodes;
 mod report;
 mod workload;
 
@@ -27,6 +30,7 @@ use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_drill::hosts::Links;
 use boomfs_io::Io;
 use boomfs_namenode::{BootstrapSettings, Config, Server};
+use datanodes::DataNodes;
 use report::{Report, Turn};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -48,6 +52,7 @@ struct Candidate {
     name: &'static str,
     running: Running,
     load: Load,
+    datanodes: DataNodes,
     /// The directories of the current round.
     tree: Option<Tree>,
 }
@@ -136,7 +141,12 @@ async fn take_turn(
     let (active, others) = candidates.split_first_mut().context("nothing to measure")?;
     let (name, tree) = (active.name, active.tree.as_mut().context("no round")?);
     let time = {
-        let mut running = pin!(tree.run(&mut active.load, step, operations.clone()));
+        let mut running = pin!(tree.run(
+            &mut active.load,
+            &mut active.datanodes,
+            step,
+            operations.clone()
+        ));
         loop {
             match tokio::time::timeout(Duration::from_secs(1), &mut running).await {
                 Ok(done) => break done.context(name)?,
@@ -234,18 +244,23 @@ async fn start(directory: &Path, namenodes: usize) -> Result<Vec<(&'static str, 
     Ok(all)
 }
 
-async fn connect(running: &Running) -> Result<Load> {
-    match running {
-        Running::Here(server) => Load::connect(&Io::real(), server.addr()).await,
+async fn connect(name: &'static str, running: Running) -> Result<Candidate> {
+    let (io, addrs) = match &running {
+        Running::Here(server) => (Io::real(), vec![server.addr().to_owned()]),
         Running::Processes(cluster) => {
-            let (leader, addrs) = (cluster.wait_leader().await?, cluster.addrs());
-            Load::connect(
-                &cluster.io()?,
-                addrs.get(leader).context("no such NameNode")?,
-            )
-            .await
+            let (leader, mut addrs) = (cluster.wait_leader().await?, cluster.addrs());
+            addrs.rotate_left(leader);
+            (cluster.io()?, addrs)
         }
-    }
+    };
+    let has_tls = matches!(running, Running::Processes(_));
+    Ok(Candidate {
+        name,
+        datanodes: DataNodes::start(&io, &addrs, has_tls).await?,
+        load: Load::connect(&io, addrs.first().context("no NameNode")?).await?,
+        running,
+        tree: None,
+    })
 }
 
 async fn run(directory: &Path, namenodes: usize) -> Result<()> {
@@ -256,12 +271,7 @@ async fn run(directory: &Path, namenodes: usize) -> Result<()> {
     };
     let mut candidates = Vec::new();
     for (name, running) in start(directory, namenodes).await? {
-        candidates.push(Candidate {
-            name,
-            load: connect(&running).await.context(name)?,
-            running,
-            tree: None,
-        });
+        candidates.push(connect(name, running).await.context(name)?);
     }
     let names = Vec::from_iter(candidates.iter().map(|candidate| candidate.name));
     let mut report = Report::default();

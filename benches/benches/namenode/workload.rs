@@ -1,14 +1,24 @@
 //! The operations of a round. Each continues with the tree that the previous one has left.
 
-use anyhow::{Context, Result};
+use crate::datanodes::DataNodes;
+use anyhow::{Context, Result, bail};
 use boomfs_benches::load::{Load, Operation, at, create, ino, mkdir};
-use boomfs_wire::{Ino, Op, ReadOp};
+use boomfs_wire::{Answer, Ino, Op, ReadOp};
 use std::ops::Range;
 use std::time::{Duration, Instant};
+
+/// The length of a file with contents.
+const LENGTH: u64 = 1_000;
+/// Files with contents are created, reported and committed in groups of this many times the requests in flight.
+const GROUP: usize = 4;
+const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
     Mkdir,
+    Write,
+    Locate,
+    DeleteWritten,
     Create,
     Stat,
     List,
@@ -18,8 +28,11 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    pub(crate) const ALL: [Step; 7] = [
+    pub(crate) const ALL: [Step; 10] = [
         Step::Mkdir,
+        Step::Write,
+        Step::Locate,
+        Step::DeleteWritten,
         Step::Create,
         Step::Stat,
         Step::List,
@@ -31,6 +44,9 @@ impl Step {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Step::Mkdir => "mkdir",
+            Step::Write => "write one block",
+            Step::Locate => "locate one block",
+            Step::DeleteWritten => "delete one block",
             Step::Create => "create+close",
             Step::Stat => "stat",
             Step::List => "list 200",
@@ -51,12 +67,16 @@ impl Step {
 
     /// Divides the operations of a round. A single request's latency depends on where the kernel has placed the
     /// threads, which changes between turns. Throughput needs one long turn, which includes merges and checkpoints.
-    /// Turns of `stat` are short and therefore noisy, so they are repeated.
+    /// Turns of `stat` and `locate` are short and therefore noisy, so they are repeated.
     pub(crate) fn turns(self, in_flight: usize) -> impl Iterator<Item = Range<usize>> {
         let is_split = in_flight == 1 && self != Step::CreateInOneDirectory;
         let turns = if is_split { 5 } else { 1 };
         let size = self.operations(in_flight) / turns;
-        let repeats = if self == Step::Stat { 20 } else { 1 };
+        let repeats = match self {
+            Step::Stat => 20,
+            Step::Locate => 3,
+            _ => 1,
+        };
         let once = (0..turns).map(move |turn| turn * size..(turn + 1) * size);
         std::iter::repeat_n(once, repeats).flatten()
     }
@@ -70,6 +90,8 @@ pub(crate) struct Tree {
     dirs: Vec<Ino>,
     /// The files that are open for writing.
     open: Vec<Ino>,
+    /// The files with contents.
+    written: Vec<Ino>,
 }
 
 impl Tree {
@@ -79,6 +101,7 @@ impl Tree {
             top: make_directory(load, Ino::ROOT, format!("bench-{in_flight}-{round}")).await?,
             dirs: Vec::new(),
             open: Vec::new(),
+            written: Vec::new(),
         })
     }
 
@@ -86,6 +109,7 @@ impl Tree {
     pub(crate) async fn run(
         &mut self,
         load: &mut Load,
+        datanodes: &mut DataNodes,
         step: Step,
         turn: Range<usize>,
     ) -> Result<Duration> {
@@ -93,8 +117,14 @@ impl Tree {
             Step::CreateInOneDirectory => make_directory(load, self.top, "one".into()).await?,
             _ => self.top,
         };
-        let requests = turn.map(|i| self.request(step, parent, i)).collect();
+        let requests = Vec::from_iter(turn.clone().map(|i| self.request(step, parent, i)));
         let start = Instant::now();
+        if step == Step::Write {
+            for group in requests.chunks(GROUP * self.in_flight) {
+                self.write_files(load, datanodes, group.to_vec()).await?;
+            }
+            return Ok(start.elapsed());
+        }
         let (answers, _) = load.run(requests, self.in_flight).await?;
         let inodes = answers.iter().map(ino);
         match step {
@@ -111,7 +141,38 @@ impl Tree {
             Step::CreateInOneDirectory => self.open = inodes.collect::<Result<_>>()?,
             _ => {}
         }
-        Ok(start.elapsed())
+        let time = start.elapsed();
+        if step == Step::DeleteWritten {
+            // The deletion of the replicas counts as CPU time only.
+            wait_for_deletion(load, datanodes, self.written.len() - turn.end).await?;
+        }
+        Ok(time)
+    }
+
+    /// Creates files with their first blocks, has the DataNodes report those, and closes the files.
+    async fn write_files(
+        &mut self,
+        load: &mut Load,
+        datanodes: &mut DataNodes,
+        creates: Vec<Operation>,
+    ) -> Result<()> {
+        let (mut blocks, mut commits) = (Vec::new(), Vec::new());
+        for answer in load.run(creates, self.in_flight).await?.0 {
+            let Answer::Made(attr, block) = answer else {
+                bail!("a file was created without a block: {answer:?}");
+            };
+            commits.push(Operation::Command(Op::Commit {
+                ino: attr.ino,
+                size: LENGTH,
+                blocks: vec![(block.block, block.generation, LENGTH)],
+                mtime: None,
+                release: true,
+            }));
+            blocks.push(block);
+            self.written.push(attr.ino);
+        }
+        datanodes.store(&blocks, LENGTH)?;
+        load.run(commits, self.in_flight).await.map(drop)
     }
 
     pub(crate) async fn close_files(&mut self, load: &mut Load) -> Result<()> {
@@ -125,6 +186,15 @@ impl Tree {
         let dir = dir.copied().unwrap_or(parent);
         match step {
             Step::Mkdir => Operation::Command(mkdir(parent, format!("d{i}"))),
+            Step::Write => Operation::Command(with_block(create(dir, format!("w{i}")))),
+            Step::Locate => Operation::Read(ReadOp::Locate {
+                ino: self.written.get(i).copied().unwrap_or(parent),
+                offset: 0,
+                length: LENGTH,
+            }),
+            Step::DeleteWritten => Operation::Command(Op::Unlink {
+                at: at(dir, format!("w{i}")),
+            }),
             Step::Create => Operation::Command(create(dir, format!("f{i}"))),
             Step::Stat => Operation::Read(ReadOp::Lookup {
                 at: at(dir, format!("f{i}")),
@@ -147,6 +217,25 @@ impl Tree {
             Step::CreateInOneDirectory => Operation::Command(create(parent, format!("file{i}"))),
         }
     }
+}
+
+fn with_block(mut create: Op) -> Op {
+    if let Op::Create { block, .. } = &mut create {
+        *block = true;
+    }
+    create
+}
+
+async fn wait_for_deletion(load: &mut Load, datanodes: &mut DataNodes, left: usize) -> Result<()> {
+    let start = Instant::now();
+    while datanodes.blocks()? > left {
+        if start.elapsed() > DELETION_TIMEOUT {
+            bail!("the replicas of deleted files remain after {DELETION_TIMEOUT:?}");
+        }
+        load.keep_alive().await?;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
 }
 
 async fn make_directory(load: &mut Load, parent: Ino, name: String) -> Result<Ino> {
