@@ -3,9 +3,10 @@
 use crate::cluster::Cluster;
 use crate::erasure::Scene;
 use crate::paths::{ROOT, in_root};
-use anyhow::{Result, ensure};
-use boomfs_client::{CreateFile, Ino, Op, Xattr};
+use anyhow::{Result, bail, ensure};
+use boomfs_client::{Answer, CreateFile, Ino, Kind, Op, Xattr};
 use boomfs_io::sim::World;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const LOCATIONS: &str = "? r(Block, Node) :- replica(Block, Node);";
@@ -70,6 +71,60 @@ fn replicas_and_parts_follow_their_class_but_never_share_a_host_for_it() -> Resu
         let (name, text) = ("fast".to_owned(), "storage_class(Ino, \"ssd\") :- inode(Ino);".to_owned());
         scene.command(Op::SetPolicy { name, text, minimum: 2, interval_ns: 1_000_000_000 }).await?;
         expect_on_ssd(&scene, 1).await
+    })
+}
+
+/// The DataNodes that get the first blocks of some new files with one replica.
+async fn targets_of_new_files(scene: &Scene, prefix: &str) -> Result<BTreeSet<u64>> {
+    let mut targets = BTreeSet::new();
+    for number in 0..30 {
+        let create = Op::Create {
+            at: in_root(format!("{prefix}{number}")),
+            kind: Kind::File,
+            mode: 0o644.into(),
+            rdev: 0,
+            exclusive: true,
+            lease: true,
+            block_size: 0,
+            replication: 1,
+            ino: Ino(0),
+            block: true,
+        };
+        let Answer::Attr(attr) = scene.client.command(&ROOT, create).await? else {
+            bail!("the reply has no attributes");
+        };
+        let writer = scene.client.open_write(&ROOT, attr.ino).await?;
+        writer.write_at(0, vec![1].into()).await?;
+        writer.close().await?;
+        scene.client.sync_file(&ROOT, attr.ino).await?;
+        // A block that the create has allocated has the file's number.
+        let query = format!("? r(Node) :- replica({}, Node);", attr.ino);
+        let holders: Vec<(u64,)> = scene.rows(&query).await?;
+        ensure!(holders.len() == 1, "{holders:?}");
+        targets.extend(holders.iter().map(|(node,)| node));
+    }
+    Ok(targets)
+}
+
+#[test]
+fn first_blocks_get_the_class_of_their_directory_while_a_datanode_has_a_class() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let mut scene = Scene::start(&world, "abc").await?;
+        set_hadoop_policy(&scene, "ALL_SSD").await?;
+        assert_eq!(targets_of_new_files(&scene, "before").await?.len(), 3);
+        scene.cluster.set_class(2, "ssd")?;
+        scene
+            .until_none("? r(1) :- notin datanode_class(_);")
+            .await?;
+        let targets = targets_of_new_files(&scene, "during").await?;
+        assert_eq!(targets, [scene.id(2).await?.0].into());
+        // The DataNode restarts without a class.
+        scene.cluster.crash_datanode(2);
+        scene.cluster.start_datanode_on("b", 2).await?;
+        scene.until_none("? classes_in_use(_);").await?;
+        assert_eq!(targets_of_new_files(&scene, "after").await?.len(), 3);
+        Ok(())
     })
 }
 
