@@ -54,7 +54,8 @@ pub(super) fn join<'scope, T: Timestamp + Lattice>(
 }
 
 /// The rows of `left` whose key is not in `present`, which has at most one row per key. They are all its rows, less
-/// those of a join. A row with a partner cancels inside the operator, and is never built.
+/// those of a join. A row with a partner cancels inside the operator, and is never built. The changes of `present` go
+/// first, so that this also holds if both rows are new.
 pub(super) fn antijoin<'scope, T: Timestamp + Lattice>(
     (left, pattern): Side<'scope, T>,
     present: RowArranged<'scope, T>,
@@ -63,12 +64,12 @@ pub(super) fn antijoin<'scope, T: Timestamp + Lattice>(
     throttle: Option<Throttle>,
 ) -> Rows<'scope, T> {
     let tactic = Lookups {
-        patterns: [pattern.trimmed(), Pattern::default()].map(Rc::new),
+        patterns: [Pattern::default(), pattern.trimmed()].map(Rc::new),
         output: Rc::new(output),
         width,
         is_anti: true,
     };
-    tactic.render(left, present, "Antijoin", throttle)
+    tactic.render(present, left, "Antijoin", throttle)
 }
 
 struct Lookups {
@@ -166,7 +167,7 @@ impl Lookups {
         earliest: T,
     ) -> impl Iterator<Item = Chunk<T>> + use<T> {
         let [first_pattern, second_pattern] = self.patterns.clone();
-        let keeps_all = self.is_anti && matches!(fresh, Fresh::Input0);
+        let keeps_all = self.is_anti && matches!(fresh, Fresh::Input1);
         let sign = if self.is_anti { -1 } else { 1 };
         let (changes, others, patterns) = match fresh {
             Fresh::Input0 => (first, second, [first_pattern, second_pattern]),
