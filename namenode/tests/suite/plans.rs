@@ -101,6 +101,24 @@ fn the_large_tables_have_no_further_indexes() {
     assert_eq!(tables.map(count), [2, 3, 2, 2, 2, 2]);
 }
 
+/// Every operator of a view costs time in each step, even if the view has no rows.
+#[test]
+fn views_that_count_replicas_are_evaluated_block_by_block() {
+    let planned = overlog::node::Planned::new(rules::program().unwrap().into()).unwrap();
+    let graph = planned.graph().unwrap();
+    let by_key = (graph.dataflows.iter()).filter(|d| d.operators.iter().any(|o| o.name == "ByKey"));
+    let mut names = Vec::from_iter(by_key.map(|dataflow| dataflow.name.as_str()));
+    names.sort_unstable();
+    let expected = [
+        "duplicate_part",
+        "has_spare_replica",
+        "incomplete_stripe",
+        "lacks_replicas",
+        "missing_part",
+    ];
+    assert_eq!(names, expected);
+}
+
 /// One view that cannot lag has all views of its tables stepped in each tick that changes one. That doubles the time of
 /// a create.
 #[test]

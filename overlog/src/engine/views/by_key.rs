@@ -144,11 +144,13 @@ struct State {
 impl State {
     /// Emits the effect of the changes before `frontier`.
     fn advance(&mut self, changes: &Batches, frontier: Tick, emit: &mut dyn FnMut(Row, Diff)) {
-        let is_filled = |key: &&[u8]| self.backfill.is_done.get() || **key < *self.filled_to;
-        let changed = changes
-            .iter()
-            .flat_map(|batch| keys(batch).map(|(_, key)| key).take_while(is_filled));
-        self.compare(&distinct(changed), self.done, frontier, emit);
+        if key_count(&self.smallest_required_input()) > 0 {
+            let is_filled = |key: &&[u8]| self.backfill.is_done.get() || **key < *self.filled_to;
+            let changed = changes
+                .iter()
+                .flat_map(|batch| keys(batch).map(|(_, key)| key).take_while(is_filled));
+            self.compare(&distinct(changed), self.done, frontier, emit);
+        }
         let mut budget = self.backfill.budget.take();
         while budget > 0 && !self.backfill.is_done.get() {
             let count = budget.min(BACKFILL_CHUNK);
@@ -163,13 +165,16 @@ impl State {
         }
     }
 
+    /// Batches that have every key with an old or a new match.
+    fn smallest_required_input(&self) -> Batches {
+        let traces = (self.body.required_inputs()).filter_map(|at| self.traces.as_slice().get(at));
+        let all = traces.map(batches_of);
+        all.min_by_key(key_count).unwrap_or_default()
+    }
+
     /// Evaluates the next keys for the first time.
     fn fill(&mut self, count: usize, frontier: Tick, emit: &mut dyn FnMut(Row, Diff)) {
-        let batches = self
-            .body
-            .first_input()
-            .and_then(|at| self.traces.as_slice().get(at));
-        let batches = batches.map(batches_of).unwrap_or_default();
+        let batches = self.smallest_required_input();
         let mut next = distinct(batches.iter().flat_map(|batch| {
             let keys = &batch.storage.keys;
             let from = partition(0, keys.len(), |at| *keys.index(at) < *self.filled_to);
@@ -219,6 +224,10 @@ fn batches_of(trace: &RowTrace<Tick>) -> Batches {
     let mut batches = Batches::new();
     trace.map_spans(|span| batches.extend(span.inner.clone()));
     batches
+}
+
+fn key_count(batches: &Batches) -> usize {
+    batches.iter().map(|batch| batch.storage.keys.len()).sum()
 }
 
 fn distinct<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Vec<&'k [u8]> {

@@ -123,9 +123,9 @@ impl Body {
         })
     }
 
-    /// An input that has every key with a match.
-    pub(super) fn first_input(&self) -> Option<usize> {
-        self.steps.iter().find_map(|step| match step {
+    /// The inputs that have every key with a match.
+    pub(super) fn required_inputs(&self) -> impl Iterator<Item = usize> {
+        self.steps.iter().filter_map(|step| match step {
             Step::Each(scan) => Some(scan.input),
             _ => None,
         })
