@@ -112,9 +112,14 @@ fn cannot_fail(program: &Program, rule: &Rule) -> bool {
         }
     };
     let mut columns = rule.head.args.iter().zip(&relation.columns);
-    let is_bounded = |term: &Term| matches!(term, Term::Assign(_, e) if magnitude(program, rule, &rule.body, e).is_some());
     columns.all(|(arg, column)| fits(arg, column.ty))
-        && (rule.body.iter()).all(|t| is_infallible_term(rule, t) || is_bounded(t))
+        && (rule.body.iter()).all(|term| term_cannot_fail(program, rule, term))
+}
+
+/// Like [`is_infallible_term`], but also accepts an assignment of an int that cannot overflow.
+pub(crate) fn term_cannot_fail(program: &Program, rule: &Rule, term: &Term) -> bool {
+    is_infallible_term(rule, term)
+        || matches!(term, Term::Assign(_, e) if magnitude(program, rule, &rule.body, e).is_some())
 }
 
 /// An upper bound of an expression's absolute value, if it is an int and cannot fail for any match of `terms`.

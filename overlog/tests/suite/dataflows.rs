@@ -58,6 +58,16 @@ fn sizes_include_internal_arrangements_and_shrink_with_them() {
 }
 
 #[test]
+fn an_assignment_that_cannot_overflow_needs_no_operators_for_errors() {
+    let operators = |value: &str| {
+        let view = format!("view v(X: int, Z: int) kept; v(X, Z) :- a(X, Y), Z := {value};");
+        statistics(&mut Host::<Node>::new(&format!("{VIEWS} {view}")), "v").operators
+    };
+    assert_eq!(operators("Y % 64 + 1"), operators("Y > 0 ? 1 : 0"));
+    assert!(operators("Y % 64 + 1") < operators("Y + 1"));
+}
+
+#[test]
 fn the_graph_connects_the_operators_of_each_view() {
     fn leaves(operators: &[Operator]) -> Vec<&Operator> {
         let nested = operators.iter().flat_map(|o| leaves(&o.children));

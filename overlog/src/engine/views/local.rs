@@ -10,7 +10,7 @@ use crate::eval::Slots;
 use crate::functions::EvalError;
 use crate::ir::{Rule, Term};
 use crate::packed::Row;
-use crate::plan::lag::is_infallible_term;
+use crate::plan::lag::term_cannot_fail;
 use crate::plan::order;
 use crate::value::Value;
 use differential_dataflow::AsCollection;
@@ -36,7 +36,7 @@ impl<'scope, T: Timestamp + Lattice> Builder<'_, 'scope, T> {
             run_local(&own, values, &functions, &output, work).unwrap_or_default()
         };
         let rows = self.expand(rule, b.clone(), Box::new(results))?;
-        if self.follows_error || is_infallible_term(rule, term) {
+        if self.follows_error || term_cannot_fail(self.program, rule, term) {
             return Ok(rows);
         }
         // The view's frontier then also waits for the reports.
