@@ -9,10 +9,14 @@ use std::hash::{BuildHasher, Hash};
 /// Up to this many entries are searched linearly instead of hashed.
 const FEW: usize = 8;
 
+/// The first capacity of a hash table of groups.
+const MANY: usize = 112;
+
 /// Accumulators by group key, in insertion order.
 pub struct Groups<K, A> {
     groups: Vec<(K, A)>,
-    places: HashTable<usize>,
+    /// Hashes and positions, built once there are `FEW` groups.
+    places: HashTable<(u64, usize)>,
 }
 
 impl<K, A> Default for Groups<K, A> {
@@ -28,34 +32,31 @@ impl<K: Copy + Eq + Hash, A: Default> Groups<K, A> {
     /// The aggregates of a group.
     #[inline(never)]
     pub fn of(&mut self, key: K, hasher: &DefaultHashBuilder) -> Option<&mut A> {
-        let at = match self.find(&key, hasher) {
-            Some(at) => at,
-            None => {
-                self.groups.push((key, A::default()));
-                if self.groups.len() > FEW {
-                    self.note(hasher);
-                }
-                self.groups.len() - 1
-            }
+        let next = self.groups.len();
+        let at = match next < FEW {
+            true => (self.groups.iter().position(|(k, _)| *k == key)).unwrap_or(next),
+            false => self.place_among_many(key, hasher),
         };
+        if at == next {
+            self.groups.push((key, A::default()));
+        }
         self.groups.get_mut(at).map(|(_, aggregates)| aggregates)
     }
 
-    fn find(&self, key: &K, hasher: &DefaultHashBuilder) -> Option<usize> {
-        if self.groups.len() <= FEW {
-            return self.groups.iter().position(|(k, _)| k == key);
+    /// The position of a group. A new one gets the next.
+    fn place_among_many(&mut self, key: K, hasher: &DefaultHashBuilder) -> usize {
+        let (groups, stored_hash) = (&self.groups, |place: &(u64, usize)| place.0);
+        if self.places.is_empty() {
+            self.places = HashTable::with_capacity(MANY);
+            for (at, (key, _)) in groups.iter().enumerate() {
+                let hash = hasher.hash_one(key);
+                self.places.insert_unique(hash, (hash, at), stored_hash);
+            }
         }
-        let same = |at: &usize| self.groups.get(*at).is_some_and(|(k, _)| k == key);
-        self.places.find(hasher.hash_one(key), same).copied()
-    }
-
-    /// Indexes the groups added since the last call.
-    fn note(&mut self, hasher: &DefaultHashBuilder) {
-        let groups = &self.groups;
-        let hash = |at: &usize| groups.get(*at).map_or(0, |(k, _)| hasher.hash_one(k));
-        for at in self.places.len()..groups.len() {
-            self.places.insert_unique(hash(&at), at, hash);
-        }
+        let hash = hasher.hash_one(key);
+        let same = |p: &(u64, usize)| p.0 == hash && groups.get(p.1).is_some_and(|g| g.0 == key);
+        let entry = self.places.entry(hash, same, stored_hash);
+        entry.or_insert((hash, groups.len())).get().1
     }
 
     pub fn end(self) -> Vec<(K, A)> {

@@ -166,8 +166,9 @@ fn put<'a>(args: &[Ev<'a>]) -> Option<Ev<'a>> {
     let [l, at, x] = args else { return None };
     let l = list(l)?;
     let at = usize::try_from(at.int()?).ok()?;
-    let old = packed::list_items(l).nth(at)?;
-    let before: usize = packed::list_items(l).take(at).map(<[u8]>::len).sum();
+    let mut items = packed::list_items(l);
+    let before: usize = items.by_ref().take(at).map(<[u8]>::len).sum();
+    let old = items.next()?;
     let mut out = Vec::with_capacity(l.len() + 8);
     out.extend_from_slice(l.get(..1 + before)?);
     x.write(&mut out);
