@@ -115,6 +115,7 @@ fn views_that_count_replicas_are_evaluated_block_by_block() {
         "incomplete_stripe",
         "lacks_replicas",
         "missing_part",
+        "unknown_replica",
     ];
     assert_eq!(names, expected);
 }
