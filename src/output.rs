@@ -56,7 +56,7 @@ pub fn shell_quoted(text: &str) -> String {
 pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
     let mut table = Table::new();
     table
-        .load_preset(presets::UTF8_FULL_CONDENSED)
+        .load_style(presets::UTF8_FULL_CONDENSED)
         .set_header(head.iter().map(|name| plain(name.as_ref())));
     table
 }

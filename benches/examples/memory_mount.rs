@@ -5,9 +5,9 @@
 use anyhow::{Context, Result};
 use fuser::{
     Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite,
-    Request, TimeOrNow, WriteFlags,
+    InitFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -34,7 +34,7 @@ struct Tree {
 struct Memory(Mutex<Tree>);
 
 impl Tree {
-    fn new_node(&mut self, kind: FileType, mode: u32) -> FileAttr {
+    fn new_node(&mut self, kind: FileType, mode: Mode) -> FileAttr {
         self.last += 1;
         let now = SystemTime::UNIX_EPOCH;
         let attr = FileAttr {
@@ -46,7 +46,7 @@ impl Tree {
             ctime: now,
             crtime: now,
             kind,
-            perm: u16::try_from(mode & 0o7777).unwrap_or(0o755),
+            perm: mode.bits(),
             nlink: 1,
             uid: 0,
             gid: 0,
@@ -77,7 +77,7 @@ impl Tree {
         parent: INodeNo,
         name: &OsStr,
         kind: FileType,
-        mode: u32,
+        mode: Mode,
     ) -> Result<FileAttr, Errno> {
         if self.node(parent)?.names.contains_key(name) {
             return Err(Errno::EEXIST);
@@ -167,26 +167,16 @@ impl Filesystem for Memory {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        change: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<fuser::BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
         reply!(reply, self.tree().node(ino), node => {
-            if let Some(mode) = mode {
-                node.attr.perm = u16::try_from(mode & 0o7777).unwrap_or(0o755);
+            if let Some(mode) = change.mode {
+                node.attr.perm = mode.bits();
             }
-            if let Some(size) = size {
+            if let Some(size) = change.size {
                 node.bytes.resize(usize::try_from(size).unwrap_or(0), 0);
                 node.attr.size = size;
             }
@@ -199,9 +189,10 @@ impl Filesystem for Memory {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let made = self.tree().make(parent, name, FileType::Directory, mode);
@@ -213,11 +204,12 @@ impl Filesystem for Memory {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = self.tree().make(parent, name, FileType::RegularFile, mode);
@@ -333,7 +325,7 @@ impl Filesystem for Memory {
         mut reply: ReplyDirectoryPlus,
     ) {
         let listed = self.tree().list(ino, offset, |at, name, attr| {
-            reply.add(attr.ino, at, name, &TTL, attr, FIRST)
+            reply.add(at, name, &TTL, attr, FIRST)
         });
         reply!(reply, listed, () => reply.ok());
     }
@@ -347,7 +339,7 @@ fn main() -> Result<()> {
         nodes: BTreeMap::new(),
         last: 0,
     };
-    tree.new_node(FileType::Directory, 0o755);
+    tree.new_node(FileType::Directory, Mode::from_bits_truncate(0o755));
     let mut config = Config::default();
     config.n_threads = Some(2);
     config.clone_fd = true;

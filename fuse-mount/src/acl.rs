@@ -47,7 +47,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Option<Acl>> {
     }
     let (mut owner, mut group, mut mask, mut others) = (None, None, None, None);
     let mut acl = Acl::default();
-    for entry in entries.chunks_exact(8) {
+    for entry in entries.as_chunks::<8>().0 {
         let (tag, rest) = entry.split_first_chunk::<2>()?;
         let (bits, id) = rest.split_first_chunk::<2>()?;
         let bits = u32::from(u16::from_le_bytes(*bits));

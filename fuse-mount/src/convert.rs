@@ -73,18 +73,15 @@ pub(crate) fn file_type(kind: Kind) -> FileType {
     }
 }
 
-/// The file type in a `mknod` mode; `None` if `mknod` cannot create that type.
-pub(crate) fn mknod_kind(mode: u32) -> Option<Kind> {
-    use rustix::fs::FileType as Type;
-    match Type::from_raw_mode(mode) {
-        Type::RegularFile => Some(Kind::File),
-        Type::Fifo => Some(Kind::Fifo),
-        Type::Socket => Some(Kind::Socket),
-        Type::CharacterDevice => Some(Kind::CharDevice),
-        Type::BlockDevice => Some(Kind::BlockDevice),
-        // POSIX: a mode without a type makes a regular file.
-        _ if mode & 0o170_000 == 0 => Some(Kind::File),
-        _ => None,
+/// `None` if `mknod` cannot create that type.
+pub(crate) fn mknod_kind(kind: FileType) -> Option<Kind> {
+    match kind {
+        FileType::RegularFile => Some(Kind::File),
+        FileType::NamedPipe => Some(Kind::Fifo),
+        FileType::Socket => Some(Kind::Socket),
+        FileType::CharDevice => Some(Kind::CharDevice),
+        FileType::BlockDevice => Some(Kind::BlockDevice),
+        FileType::Directory | FileType::Symlink => None,
     }
 }
 
@@ -302,14 +299,13 @@ mod tests {
 
     #[test]
     fn node_kinds_convert() {
-        assert_eq!(mknod_kind(0o100_644), Some(Kind::File));
-        assert_eq!(mknod_kind(0o644), Some(Kind::File));
-        assert_eq!(mknod_kind(0o010_600), Some(Kind::Fifo));
-        assert_eq!(mknod_kind(0o020_600), Some(Kind::CharDevice));
-        assert_eq!(mknod_kind(0o060_600), Some(Kind::BlockDevice));
-        assert_eq!(mknod_kind(0o140_600), Some(Kind::Socket));
-        assert_eq!(mknod_kind(0o040_700), None);
-        assert_eq!(mknod_kind(0o120_777), None);
+        assert_eq!(mknod_kind(FileType::RegularFile), Some(Kind::File));
+        assert_eq!(mknod_kind(FileType::NamedPipe), Some(Kind::Fifo));
+        assert_eq!(mknod_kind(FileType::CharDevice), Some(Kind::CharDevice));
+        assert_eq!(mknod_kind(FileType::BlockDevice), Some(Kind::BlockDevice));
+        assert_eq!(mknod_kind(FileType::Socket), Some(Kind::Socket));
+        assert_eq!(mknod_kind(FileType::Directory), None);
+        assert_eq!(mknod_kind(FileType::Symlink), None);
     }
 
     #[test]

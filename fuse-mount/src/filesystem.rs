@@ -13,13 +13,13 @@ use crate::state::{State, name_at};
 use boomfs_client::{Ino, Mode, SetAttr};
 use bytes::Bytes;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags,
-    Generation, INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
-    Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
+    FopenFlags, Generation, INodeNo, IoctlFlags, KernelConfig, LockOwner, LockType, OpenFlags,
+    Owner, RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, SecurityContext,
+    StatxAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
-use rustix::fs::XattrFlags;
 use std::ffi::OsStr;
 use std::future::Future;
 use std::io;
@@ -27,7 +27,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// Inode numbers are never reused, so the generation is constant.
 const GENERATION: Generation = Generation(0);
@@ -118,11 +118,10 @@ fn is_direct(flags: OpenFlags) -> bool {
     flags.0 & libc::O_DIRECT != 0
 }
 
-/// The mode of a new inode, without the file type bits.
-fn new_mode(mode: u32, umask: u32) -> Mode {
+fn new_mode(mode: fuser::Mode, umask: fuser::Mode) -> Mode {
     Mode {
-        bits: mode & 0o7777,
-        umask,
+        bits: mode.bits().into(),
+        umask: umask.bits().into(),
     }
 }
 
@@ -169,7 +168,6 @@ impl Filesystem for FuseHandler {
         request: &Request,
         number: INodeNo,
         _handle: Option<FileHandle>,
-        _flags: u32,
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -185,29 +183,19 @@ impl Filesystem for FuseHandler {
         &self,
         request: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        wanted: fuser::SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         kill_set_id: bool,
         reply: ReplyAttr,
     ) {
         let requester = Requester::of(request);
         let change = SetAttr {
-            mode: mode.map(|mode| mode & 0o7777),
-            uid,
-            gid,
-            size,
-            atime: atime.map(convert::set_time),
-            mtime: mtime.map(convert::set_time),
+            mode: wanted.mode.map(|mode| mode.bits().into()),
+            uid: wanted.uid,
+            gid: wanted.gid,
+            size: wanted.size,
+            atime: wanted.atime.map(convert::set_time),
+            mtime: wanted.mtime.map(convert::set_time),
         };
         let by_handle =
             handle.is_some_and(|handle| self.file(handle).is_ok_and(|file| file.opened.write));
@@ -226,16 +214,20 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
         rdev: u32,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
-        let kind = or_reply!(convert::mknod_kind(mode).ok_or(Errno::EINVAL), reply);
+        let kind = or_reply!(convert::mknod_kind(kind).ok_or(Errno::EINVAL), reply);
         let requester = Requester::of(request);
-        let caller = self.state.creator(&requester, ino(parent), mode);
+        let caller = self
+            .state
+            .creator(&requester, ino(parent), mode.bits().into());
         let ticket = self.begin(Call::Mknod, request, parent);
         answer!(self, ticket, reply, |state| state.mknod(&ticket, caller, at, kind, new_mode(mode, umask), rdev),
             attr => reply_entry(reply, &state, state.ttl, &attr),
@@ -247,9 +239,10 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
@@ -281,6 +274,7 @@ impl Filesystem for FuseHandler {
         name: &OsStr,
         target: &Path,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
@@ -352,16 +346,17 @@ impl Filesystem for FuseHandler {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
+        flags: OpenFlags,
         _kill_set_id: bool,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let at = or_reply!(name_at(ino(parent), name), reply);
         let requester = Requester::of(request);
-        let opened = OpenMode::new(OpenFlags(flags));
+        let opened = OpenMode::new(flags);
         let ticket = self.begin(Call::Create, request, parent);
         answer!(self, ticket, reply, |state| state.create(&ticket, &requester, at, new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.entry_ttl(&attr, state.ttl), &attr, GENERATION, FileHandle(handle), flags),
@@ -372,16 +367,19 @@ impl Filesystem for FuseHandler {
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: fuser::Mode,
+        umask: fuser::Mode,
+        flags: OpenFlags,
         _kill_set_id: bool,
         _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let requester = Requester::of(request);
-        let caller = self.state.creator(&requester, ino(parent), mode);
-        let opened = OpenMode::new(OpenFlags(flags));
+        let caller = self
+            .state
+            .creator(&requester, ino(parent), mode.bits().into());
+        let opened = OpenMode::new(flags);
         let ticket = self.begin(Call::Tmpfile, request, parent);
         answer!(self, ticket, reply, |state| state.tmpfile(&ticket, caller, ino(parent), new_mode(mode, umask), opened),
             (attr, handle, flags) => reply.created(&state.ttl, &attr, GENERATION, FileHandle(handle), flags),
@@ -534,7 +532,7 @@ impl Filesystem for FuseHandler {
         answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
             for row in rows.iter() {
                 let (attr, ttl) = state.present_row(ino(number), &row, rows.fetched).await;
-                if reply.add(attr.ino, row.offset, row.name, &ttl, &attr, GENERATION) {
+                if reply.add(row.offset, row.name, &ttl, &attr, GENERATION) {
                     state.take_back_row(&row);
                     break;
                 }
@@ -588,7 +586,7 @@ impl Filesystem for FuseHandler {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let file = or_reply!(self.file(handle), reply);
@@ -605,8 +603,8 @@ impl Filesystem for FuseHandler {
         request: &Request,
         number: INodeNo,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         let file = or_reply!(self.file(handle), reply);
@@ -622,8 +620,7 @@ impl Filesystem for FuseHandler {
         lock_owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
-        _pid: u32,
+        kind: LockType,
         reply: ReplyLock,
     ) {
         let file = or_reply!(self.file(handle), reply);
@@ -641,7 +638,7 @@ impl Filesystem for FuseHandler {
         lock_owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -663,7 +660,7 @@ impl Filesystem for FuseHandler {
         number: INodeNo,
         handle: FileHandle,
         _lock_owner: LockOwner,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -685,13 +682,15 @@ impl Filesystem for FuseHandler {
         number: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        // Not every kernel sends this, so `prepare_acl` decides.
+        _kill_set_gid: bool,
         reply: ReplyEmpty,
     ) {
-        let there = match XattrFlags::from_bits_retain(flags.cast_unsigned()) {
-            XattrFlags::CREATE => Some(false),
-            XattrFlags::REPLACE => Some(true),
+        let there = match flags {
+            XattrFlags::XATTR_CREATE => Some(false),
+            XattrFlags::XATTR_REPLACE => Some(true),
             _ => None,
         };
         let requester = Requester::of(request);
@@ -748,7 +747,7 @@ impl Filesystem for FuseHandler {
         to_offset: u64,
         length: u64,
         _flags: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let from = or_reply!(self.file(from_handle), reply);
         let to = or_reply!(self.file(to_handle), reply);
@@ -757,7 +756,7 @@ impl Filesystem for FuseHandler {
         answer!(self, ticket, reply, |state| async {
             state.written_by(&requester, to.ino, None).await?;
             state.copy_range(&from, from_offset, &to, to_offset, length).await
-        }, copied => reply.written(copied));
+        }, copied => reply.copied(copied));
     }
 
     fn ioctl(

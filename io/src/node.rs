@@ -230,8 +230,8 @@ impl Io {
         match &self.inner {
             Inner::Real(_) => real::fill_secret(&mut secret)?,
             Inner::Sim(node) => {
-                for word in secret.chunks_exact_mut(8) {
-                    word.copy_from_slice(&node.random_u64().to_le_bytes());
+                for word in secret.as_chunks_mut().0 {
+                    *word = node.random_u64().to_le_bytes();
                 }
             }
         }

@@ -9,7 +9,7 @@ use crate::shortage::{RETRY_PAUSE, describe, is_shortage};
 use crate::{DirItem, Open, Space};
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::cell::Cell;
 use std::fs;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
@@ -35,12 +35,10 @@ impl Real {
         // `RandomState` is the only infallible source of system randomness here, and each instance has its own keys.
         let keys = RandomState::new();
         let mut seed = <StdRng as SeedableRng>::Seed::default();
-        for (i, word) in seed.chunks_exact_mut(size_of::<u64>()).enumerate() {
-            word.copy_from_slice(
-                &keys
-                    .hash_one((i, now_ns(), std::process::id()))
-                    .to_le_bytes(),
-            );
+        for (i, word) in seed.as_chunks_mut().0.iter_mut().enumerate() {
+            *word = keys
+                .hash_one((i, now_ns(), std::process::id()))
+                .to_le_bytes();
         }
         Real {
             random: Mutex::new(StdRng::from_seed(seed)),

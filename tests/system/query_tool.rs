@@ -62,7 +62,7 @@ fn output_formats_keep_names_distinct_and_textual() -> Result<()> {
 
         let mut table = comfy_table::Table::new();
         table
-            .load_preset(comfy_table::presets::UTF8_FULL_CONDENSED)
+            .load_style(comfy_table::presets::UTF8_FULL_CONDENSED)
             .set_header(["A", "B"]);
         assert_eq!(tool.query(&["? [A, B] in [];"])?, format!("{table}\n"));
         table.add_rows([["9", "日本語"], ["10", ""], ["10", "[1,\"é\"]"]]);

@@ -71,11 +71,12 @@ impl Candidate {
     }
 }
 
-/// Where `cargo build --release` puts the binary, beside this bench.
+/// Where `cargo build --release` puts the binary.
 fn binary() -> Result<PathBuf> {
-    let bench = std::env::current_exe()?;
-    let directory = bench.parent().and_then(Path::parent);
-    let binary = directory.context("no target directory")?.join("boomfs");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent();
+    let binary = target
+        .context("no target directory")?
+        .join("release/boomfs");
     if !binary.exists() {
         bail!(
             "{} is missing: run cargo build --release first",

@@ -95,7 +95,9 @@ impl<H: Hooks> Session<H> {
 
     /// A request that another thread queued after [`Session::stop`] had cleared the queues would never be answered.
     fn state_unless_stopped(&self) -> Option<MutexGuard<'_, State<H>>> {
-        Some(self.state()).filter(|_| !self.stop.get())
+        // The lock is taken before the check.
+        let state = self.state();
+        (!self.stop.get()).then_some(state)
     }
 
     /// Marks the end of the session as expected, so that it is not logged as a loss.

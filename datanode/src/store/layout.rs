@@ -163,10 +163,8 @@ pub(crate) fn encode_slots(crcs: &[u32]) -> Vec<u8> {
 
 /// Decodes checksum slots. Missing slots are 0, which never matches a chunk of zeros.
 pub(crate) fn decode_slots(bytes: &[u8], count: u32) -> Vec<u32> {
-    let mut out: Vec<u32> = bytes
-        .chunks_exact(4)
-        .map(|b| b.try_into().map_or(0, u32::from_le_bytes))
-        .collect();
+    let (slots, _) = bytes.as_chunks();
+    let mut out = Vec::from_iter(slots.iter().copied().map(u32::from_le_bytes));
     out.resize(count as usize, 0);
     out
 }

@@ -26,7 +26,7 @@ fn encode(at: &BlockPosition, day: u32) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<(BlockPosition, u32)> {
+fn decode(bytes: &[u8; ENTRY_LEN]) -> Option<(BlockPosition, u32)> {
     let at = BlockPosition {
         block: BlockId(u64_at(bytes, 0)),
         ino: Ino(u64_at(bytes, 8)),
@@ -82,7 +82,7 @@ impl Store {
     }
 
     fn useful_positions(&self, bytes: &[u8]) -> Vec<(BlockPosition, u32)> {
-        let mut all = Vec::from_iter(bytes.chunks_exact(ENTRY_LEN).filter_map(decode));
+        let mut all = Vec::from_iter(bytes.as_chunks().0.iter().filter_map(decode));
         let last = BTreeMap::from_iter(all.iter().map(|(at, _)| ((at.ino, at.offset), at.block)));
         let oldest = self.today().saturating_sub(KEPT_DAYS);
         let is_here =

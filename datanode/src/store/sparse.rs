@@ -98,8 +98,8 @@ pub(super) async fn read_slots(
 
 /// The chunks of an overlay that have to come from a base: they read as zeros, but their checksums say otherwise.
 pub(super) fn inherited(first: u32, data: &[u8], crcs: &[u32]) -> Vec<u32> {
-    let all = (first..).zip(data.chunks_exact(CHUNK).zip(crcs));
-    all.filter(|(_, (data, crc))| **crc != zero_crc() && is_zero(data))
+    let all = (first..).zip(data.as_chunks::<CHUNK>().0.iter().zip(crcs));
+    all.filter(|(_, (data, crc))| **crc != zero_crc() && is_zero(*data))
         .map(|(chunk, _)| chunk)
         .collect()
 }

@@ -17,8 +17,7 @@ use boomfs_client::{
     LeasePeriod, Mode, Seek, WriteOutcome, errno,
 };
 use bytes::Bytes;
-use fuser::{Errno, FileAttr, FopenFlags};
-use rustix::fs::FallocateFlags;
+use fuser::{Errno, FallocateFlags, FileAttr, FopenFlags, Whence};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -529,7 +528,7 @@ impl State {
         to: &OpenFile,
         to_offset: u64,
         length: u64,
-    ) -> Result<u32, Errno> {
+    ) -> Result<u64, Errno> {
         let fail = |error: Error| failed_inode("copy_file_range", &error);
         self.client.check_locks(to.ino).map_err(fail)?;
         self.note_read(from);
@@ -547,13 +546,12 @@ impl State {
         let copied = writer.copy_blocks(original, to_offset).await;
         self.record_flush(writer, &copied);
         self.changed();
-        match u32::try_from(copied.map_err(fail)?) {
-            Ok(copied) if copied > 0 => {
-                let end = to_offset + u64::from(copied);
-                self.inodes.kernel_extended(to.ino, end);
+        match copied.map_err(fail)? {
+            0 => Err(Errno::EOPNOTSUPP),
+            copied => {
+                self.inodes.kernel_extended(to.ino, to_offset + copied);
                 Ok(copied)
             }
-            _ => Err(Errno::EOPNOTSUPP),
         }
     }
 
@@ -564,13 +562,12 @@ impl State {
         file: &OpenFile,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
     ) -> Result<(), Errno> {
-        let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
-        let keeps_size = mode.contains(FallocateFlags::KEEP_SIZE);
-        let punches = match mode - FallocateFlags::KEEP_SIZE {
-            FallocateFlags::ZERO_RANGE => true,
-            FallocateFlags::PUNCH_HOLE if keeps_size => true,
+        let keeps_size = mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+        let punches = match mode - FallocateFlags::FALLOC_FL_KEEP_SIZE {
+            FallocateFlags::FALLOC_FL_ZERO_RANGE => true,
+            FallocateFlags::FALLOC_FL_PUNCH_HOLE if keeps_size => true,
             mode if mode.is_empty() => false,
             _ => return Err(Errno::EOPNOTSUPP),
         };
@@ -619,19 +616,16 @@ impl State {
     pub(crate) async fn lseek(
         &self,
         file: &OpenFile,
-        offset: i64,
-        whence: i32,
-    ) -> Result<i64, Errno> {
-        // The kernel handles the other values itself.
+        offset: u64,
+        whence: Whence,
+    ) -> Result<u64, Errno> {
         let what = match whence {
-            libc::SEEK_DATA => Seek::Data,
-            libc::SEEK_HOLE => Seek::Hole,
-            _ => return Err(Errno::EINVAL),
+            Whence::Data => Seek::Data,
+            Whence::Hole => Seek::Hole,
         };
-        let start = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
-        let found = self.client.seek(file.ino, what, start).await;
+        let found = self.client.seek(file.ino, what, offset).await;
         let found = found.map_err(|error| failed_inode("lseek", &error))?;
-        i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
+        found.ok_or(Errno::ENXIO)
     }
 
     /// Releases a handle after its last descriptor and mapping are gone. Errors can no longer reach the application;

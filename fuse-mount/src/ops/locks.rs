@@ -11,9 +11,8 @@ use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOutcome, LockOwner};
-use fuser::Errno;
+use fuser::{Errno, LockType};
 use futures_util::stream::{self, StreamExt};
-use rustix::process::FlockType;
 use std::collections::BTreeSet;
 
 /// Open files that are revalidated at a time after a lock.
@@ -33,23 +32,21 @@ pub(crate) struct LockRequest {
 }
 
 impl LockRequest {
-    /// From the kernel's first and last byte, and `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-    pub(crate) fn new(first: u64, last: u64, kind: i32) -> Result<LockRequest, Errno> {
-        let is = |known: FlockType| kind == known as i32;
-        let exclusive = is(FlockType::WriteLock);
-        let unlocks = is(FlockType::Unlocked);
-        if last < first || first > END || !(exclusive || unlocks || is(FlockType::ReadLock)) {
+    /// From the kernel's first and last byte.
+    pub(crate) fn new(first: u64, last: u64, kind: LockType) -> Result<LockRequest, Errno> {
+        if last < first || first > END {
             return Err(Errno::EINVAL);
         }
         let lock = FileLock {
             first,
             last: last.min(END),
-            exclusive,
+            exclusive: kind == LockType::Write,
         };
+        let unlocks = kind == LockType::Unlock;
         Ok(LockRequest { lock, unlocks })
     }
 
-    pub(crate) fn flock(kind: i32) -> Result<LockRequest, Errno> {
+    pub(crate) fn flock(kind: LockType) -> Result<LockRequest, Errno> {
         let mut wanted_lock = LockRequest::new(0, END, kind)?;
         (wanted_lock.lock.first, wanted_lock.lock.last) = (FLOCK, FLOCK);
         Ok(wanted_lock)
@@ -180,20 +177,20 @@ impl State {
         file: &OpenFile,
         owner: u64,
         wanted_lock: LockRequest,
-    ) -> Result<(FileLock, i32, u32), Errno> {
+    ) -> Result<(FileLock, LockType, u32), Errno> {
         self.unreleased.unlocked(file.ino).await;
         let found = self
             .client
             .conflicting_lock(file.ino, owner, wanted_lock.lock);
         let (mut lock, kind, pid) = match found.await.map_err(|error| failed_lock(&error))? {
-            None => (wanted_lock.lock, FlockType::Unlocked, 0),
-            Some(held) if held.lock.exclusive => (held.lock, FlockType::WriteLock, held.by.pid),
-            Some(held) => (held.lock, FlockType::ReadLock, held.by.pid),
+            None => (wanted_lock.lock, LockType::Unlock, 0),
+            Some(held) if held.lock.exclusive => (held.lock, LockType::Write, held.by.pid),
+            Some(held) => (held.lock, LockType::Read, held.by.pid),
         };
         if lock.last >= END {
             lock.last = KERNEL_END;
         }
-        Ok((lock, kind as i32, pid))
+        Ok((lock, kind, pid))
     }
 
     /// Releases all of an owner's locks on a file.
@@ -213,23 +210,18 @@ mod tests {
 
     #[test]
     fn lock_requests_are_decoded_and_invalid_ones_refused() {
-        let read = FlockType::ReadLock as i32;
+        let read = LockType::Read;
         let wanted_lock = LockRequest::new(3, u64::MAX, read).unwrap();
         assert_eq!((wanted_lock.lock.first, wanted_lock.lock.last), (3, END));
         assert!(!wanted_lock.is_whole());
         assert!(!wanted_lock.lock.exclusive && !wanted_lock.unlocks);
         assert!(
-            LockRequest::new(0, 0, FlockType::WriteLock as i32)
+            LockRequest::new(0, 0, LockType::Write)
                 .unwrap()
                 .lock
                 .exclusive
         );
-        assert!(
-            LockRequest::new(0, END, FlockType::Unlocked as i32)
-                .unwrap()
-                .unlocks
-        );
+        assert!(LockRequest::new(0, END, LockType::Unlock).unwrap().unlocks);
         assert_eq!(LockRequest::new(5, 4, read), Err(Errno::EINVAL));
-        assert_eq!(LockRequest::new(0, 4, 77), Err(Errno::EINVAL));
     }
 }

@@ -9,7 +9,7 @@ mod inode;
 
 use crate::{DirItem, Open, Space};
 use inode::{Image, Inode, PAGE, Page, after_crash, pages_of};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

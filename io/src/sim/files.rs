@@ -2,7 +2,7 @@
 
 use super::{Node, State};
 use crate::{DirItem, Open, Space};
-use rand::Rng;
+use rand::RngExt;
 use rustix::io::Errno;
 use std::io;
 use std::ops::Range;

@@ -4,7 +4,7 @@ use super::net::{Conn, End, Listening, Pipe, Side};
 use super::{Node, STREAM_BUFFER, State};
 use crate::shortage::RETRY_PAUSE;
 use bytes::{Buf, Bytes};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -149,7 +149,7 @@ async fn skipped_slots_and_damaged_files_are_gaps_until_a_peer_fills_them() {
     apply(&store, 231..=300);
     store.write(false).await.unwrap();
     store.write(false).await.unwrap();
-    assert_eq!(store.gaps(), [101..=230]);
+    assert_eq!(store.gaps(), std::slice::from_ref(&(101..=230)));
     let damaged = files(data.path()).remove(0);
     let mut bytes = std::fs::read(&damaged).unwrap();
     bytes[200] ^= 1;

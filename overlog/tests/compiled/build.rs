@@ -16,7 +16,7 @@ mod suite {
 
 use overlog::check::{CompileOptions, Sources, compile};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fmt::Write;
 
 /// Random programs at `BOOMFS_TEST_SCALE=10`. Each compiles to about 1,000 lines of Rust.

@@ -20,7 +20,7 @@ pub struct Args {
     #[arg(short = 'R', long)]
     recursive: bool,
     /// Change symbolic links instead of their targets
-    #[arg(long, long)]
+    #[arg(long)]
     no_dereference: bool,
     /// Print help
     #[arg(long, action = clap::ArgAction::Help)]

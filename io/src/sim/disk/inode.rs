@@ -1,7 +1,7 @@
 //! The contents of a simulated file, and what a power failure leaves of them.
 
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

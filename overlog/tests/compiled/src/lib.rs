@@ -32,7 +32,7 @@ use overlog::ir::Program;
 use overlog::node::{Node, Planned};
 use overlog::{Row, Value};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use suite::compare::{Seen, Step, Stored, agree, steps};
