@@ -1,6 +1,6 @@
 """Benchmarks the HDFS gateway beside HDFS 2.7.3, with the same clients, in turns.
 
-Needs a JDK, `pip install pyspark==4.0.1`, the jars of pyspark 2.4.8, and:
+Needs a JDK, `pip install pyspark==4.3.0`, the jars of pyspark 2.4.8, and:
 
     cargo build --release && cargo build --release -p boomfs-benches --examples
 

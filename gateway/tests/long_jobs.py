@@ -1,4 +1,4 @@
-"""Spark and MapReduce jobs, for `.ci/long hadoop`. They need root, a JDK and pyspark 4.0."""
+"""Spark and MapReduce jobs, for `.ci/long hadoop`. They need root, a JDK and pyspark 4.3."""
 
 import json
 import os

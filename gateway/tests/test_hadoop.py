@@ -1,4 +1,4 @@
-"""Tests with Hadoop's Java client. They need root, a JDK and pyspark 4.0.
+"""Tests with Hadoop's Java client. They need root, a JDK and pyspark 4.3.
 
 `python3 test_hadoop.py JARS` records transcript.txt on the HDFS in a directory of jars.
 """
