@@ -13,7 +13,6 @@ use boomfs_client::{Error, QueryMode, QueryPage, QueryRequest, errno};
 use boomfs_query::Scope;
 use serde::Deserialize;
 use serde_json::json;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -95,7 +94,7 @@ async fn respond(State(cluster): State<Cluster>, Json(batch): Json<Batch>) -> Re
             Ok(line) => line?,
             Err(_) => "{}".to_owned(),
         };
-        Some((Ok::<_, Infallible>(line + "\n"), (lines, tasks)))
+        Some((Ok::<_, !>(line + "\n"), (lines, tasks)))
     });
     let headers = [
         ("content-type", "application/x-ndjson"),

@@ -316,7 +316,7 @@ fn revoked_peer_is_disconnected_and_cannot_reconnect() {
             let numbers = vec![revoked];
             leader.say(FromNameNode::Revoked { numbers }).await;
             let end = io.timeout(second, read_message::<FromDataNode, _>(&mut stream));
-            assert!(matches!(end.await, Ok(Ok(None) | Err(_))));
+            std::assert_matches!(end.await, Ok(Ok(None) | Err(_)));
             let mut stream = io.connect("dn:9", part::DATANODE, second).await.unwrap();
             let Some(FromDataNode::Failed(failure)) = ask(&mut stream).await else {
                 panic!("it is let in")

@@ -622,15 +622,12 @@ mod tests {
     #[test]
     fn only_a_boomfs_is_unmounted() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(matches!(unmount(dir.path()), Err(Error::NotMounted(_))));
-        assert!(matches!(
+        std::assert_matches!(unmount(dir.path()), Err(Error::NotMounted(_)));
+        std::assert_matches!(
             unmount(&dir.path().join("missing")),
             Err(Error::NotMounted(_))
-        ));
+        );
         assert!(remount(dir.path(), &Options::default()).is_err());
-        assert!(matches!(
-            unmount(Path::new("/proc")),
-            Err(Error::NotOurs { .. })
-        ));
+        std::assert_matches!(unmount(Path::new("/proc")), Err(Error::NotOurs { .. }));
     }
 }

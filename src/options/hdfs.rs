@@ -5,7 +5,6 @@ use crate::host;
 use boomfs_console::{Certificate, FileServer};
 use boomfs_gateway::{Auth, Gateway};
 use boomfs_io::address;
-use std::convert::Infallible;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
@@ -101,7 +100,7 @@ pub fn announcement(server: Option<&FileServer>) -> String {
     })
 }
 
-fn webhdfs_address(text: &str) -> Result<String, Infallible> {
+fn webhdfs_address(text: &str) -> Result<String, !> {
     let (host, port) = address::split(text);
     Ok(address::join(host, port.unwrap_or(WEBHDFS_PORT)))
 }
@@ -115,7 +114,7 @@ enum Method {
 }
 
 /// Adds the default port to a gateway's address.
-pub fn address(text: &str) -> Result<String, Infallible> {
+pub fn address(text: &str) -> Result<String, !> {
     let (host, port) = address::split(text.trim_start_matches("hdfs://").trim_end_matches('/'));
     Ok(address::join(host, port.unwrap_or(PORT)))
 }

@@ -38,13 +38,13 @@ pub fn duration_ns(text: &str) -> Result<u64, String> {
 }
 
 /// Adds the default port to a NameNode address. The host is not resolved until it is used.
-pub fn namenode(text: &str) -> Result<String, std::convert::Infallible> {
+pub fn namenode(text: &str) -> Result<String, !> {
     let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or(PORT)))
 }
 
 /// The address that a DataNode listens on. Without a port, the system picks one.
-pub fn datanode(text: &str) -> Result<String, std::convert::Infallible> {
+pub fn datanode(text: &str) -> Result<String, !> {
     let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or("0")))
 }

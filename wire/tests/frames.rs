@@ -134,14 +134,14 @@ fn header_length_limit_is_exact() {
         most
     );
     let err = encode_message(&text(MAX_HEADER - empty + 1), 0).unwrap_err();
-    assert!(matches!(
+    std::assert_matches!(
         err,
         FrameError::TooLong {
             part: "header",
             len: 16_777_217,
             max: MAX_HEADER
         }
-    ));
+    );
 }
 
 #[test]
@@ -152,78 +152,75 @@ fn malformed_frames_report_their_defect() {
         bytes[at..at + to.len()].copy_from_slice(to);
         read::<ToNameNode>(&bytes).unwrap_err()
     };
-    assert!(matches!(
+    std::assert_matches!(
         changed(0, b"HTTP"),
         FrameError::BadMagic { got: 0x5054_5448 }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         changed(6, &[9, 0]),
         FrameError::UnknownVersion {
             kind: 1,
             got: 9,
             max: PROTOCOL_VERSION
         }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         changed(6, &[0, 0]),
         FrameError::UnknownVersion { got: 0, .. }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         changed(4, &[2]),
         FrameError::UnexpectedKind {
             expected: 1,
             got: 2
         }
-    ));
+    );
     let long = changed(8, &[1, 0, 0, 1]);
-    assert!(matches!(
+    std::assert_matches!(
         long,
         FrameError::TooLong {
             part: "header",
             len: 0x0100_0001,
             ..
         }
-    ));
+    );
     let long = changed(12, &[0xff; 4]);
-    assert!(matches!(
+    std::assert_matches!(
         long,
         FrameError::TooLong {
             part: "body",
             len: 0xffff_ffff,
             ..
         }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         changed(16, &[0; 4]),
         FrameError::Checksum {
             kind: 1,
             want: 0,
             ..
         }
-    ));
-    assert!(matches!(changed(12, &[1]), FrameError::Checksum { .. }));
-    assert!(matches!(
-        changed(PREFIX + 4, &[9]),
-        FrameError::Checksum { .. }
-    ));
+    );
+    std::assert_matches!(changed(12, &[1]), FrameError::Checksum { .. });
+    std::assert_matches!(changed(PREFIX + 4, &[9]), FrameError::Checksum { .. });
 
     let cut = |n: usize| read::<ToNameNode>(&good[..n]).unwrap_err();
-    assert!(matches!(
+    std::assert_matches!(
         cut(1),
         FrameError::Truncated {
             part: "prefix",
             got: 1,
             want: PREFIX
         }
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         cut(PREFIX),
         FrameError::Truncated {
             part: "header",
             got: 0,
             want: 20
         }
-    ));
+    );
     let short = framed(&small(), b"12345");
     let err = read::<ToNameNode>(&short[..short.len() - 2]).unwrap_err();
     assert_eq!(
@@ -285,35 +282,35 @@ fn malformed_records_report_their_defect() {
     assert_eq!(record_len(1, &record[..PREFIX]).unwrap(), record.len());
     let mut rotten = record.clone();
     rotten[7] ^= 0x20;
-    assert!(matches!(
+    std::assert_matches!(
         decode(1, &rotten),
         Err(FrameError::Checksum { kind: 0x101, .. })
-    ));
+    );
     let newer = encode_record(0x101, 2, &7u32).unwrap();
-    assert!(matches!(
+    std::assert_matches!(
         decode(1, &newer),
         Err(FrameError::UnknownVersion { got: 2, max: 1, .. })
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         record_len(1, &newer),
         Err(FrameError::UnknownVersion { got: 2, .. })
-    ));
+    );
     let other = decode_record::<u32>(0x102, 1, &record);
-    assert!(matches!(
+    std::assert_matches!(
         other,
         Err(FrameError::UnexpectedKind {
             expected: 0x102,
             got: 0x101
         })
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         decode_record::<u64>(0x101, 1, &record),
         Err(FrameError::Decode { .. })
-    ));
-    assert!(matches!(
+    );
+    std::assert_matches!(
         decode_record::<u16>(0x101, 1, &record),
         Err(FrameError::Decode { .. })
-    ));
+    );
     let mut longer = record.clone();
     longer.extend([0; 3]);
     let err = decode(1, &longer).unwrap_err();
@@ -322,10 +319,7 @@ fn malformed_records_report_their_defect() {
         "record of kind 0x0101 is followed by 3 bytes that do not belong to it"
     );
     for n in 0..record.len() {
-        assert!(matches!(
-            decode(1, &record[..n]),
-            Err(FrameError::Truncated { .. })
-        ));
+        std::assert_matches!(decode(1, &record[..n]), Err(FrameError::Truncated { .. }));
     }
 }
 

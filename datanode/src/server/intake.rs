@@ -204,7 +204,7 @@ mod tests {
             sends.write_all(&large[..LARGE]).await.unwrap();
             let others = async {
                 let heard = read(&io, &mut small.as_slice(), &budget).await;
-                assert!(matches!(heard, Ok(Some(_))));
+                std::assert_matches!(heard, Ok(Some(_)));
                 let mut waits = large.as_slice();
                 let heard = io.timeout(Duration::from_secs(1), read(&io, &mut waits, &budget));
                 assert!(heard.await.is_err(), "there was room for both");
@@ -213,7 +213,7 @@ mod tests {
             let (slow, next) = tokio::join!(biased; read(&io, &mut arrives, &budget), others);
             assert!(matches!(slow, Ok(None)) && matches!(next, Ok(Some(_))));
             let endless = read(&io, &mut frame(MAX_MESSAGE).as_slice(), &budget).await;
-            assert!(matches!(endless, Err(FrameError::TooLong { .. })));
+            std::assert_matches!(endless, Err(FrameError::TooLong { .. }));
         });
     }
 

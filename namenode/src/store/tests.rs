@@ -185,7 +185,7 @@ fn directory_in_use_is_refused() {
     simulate(5, async |_, io| {
         let _held = open(&io).await.unwrap();
         let e = open(&io).await.unwrap_err();
-        assert!(matches!(e, StoreError::InUse { .. }));
+        std::assert_matches!(e, StoreError::InUse { .. });
         assert_eq!(
             e.to_string(),
             "data directory /nn is in use by another NameNode; stop that NameNode or use another directory"

@@ -130,10 +130,7 @@ fn a_rolled_back_run_leaves_views_available<S: Subject>() {
     let mut n = Host::<S>::with(&text, ten_rounds);
     n.run(&[("add", row![5])]);
     // The first tick puts the view over its limit, and the second reads it.
-    assert!(matches!(
-        n.try_run(&[("add", row![6])]),
-        Err(RunError::View { .. })
-    ));
+    std::assert_matches!(n.try_run(&[("add", row![6])]), Err(RunError::View { .. }));
     n.run(&[("ask", row![5]), ("ask", row![6])]);
     assert_eq!(
         (n.seen("yes"), n.rows("from")),

@@ -536,10 +536,10 @@ fn a_start_over_the_limit_keeps_views_of_restored_rows<S: Subject>() {
 fn a_run_with_a_bad_input_has_no_effect<S: Subject>() {
     let mut n = Host::<S>::new("event e(X: int); table t(X: int); t(X) :- e(X);");
     for bad in [("e", row!["text"]), ("e", row![1, 2]), ("t", row![1])] {
-        assert!(matches!(
+        std::assert_matches!(
             n.try_run(&[("e", row![1]), bad]),
             Err(RunError::Input { .. })
-        ));
+        );
     }
     assert!(n.rows("t").is_empty());
 }

@@ -129,7 +129,7 @@ mod tests {
         let first = read_known_message::<FromNameNode, _>(reader).await;
         assert_eq!(first.unwrap().unwrap().0, FromNameNode::Renewed);
         let second = read_known_message::<FromNameNode, _>(reader).await;
-        assert!(matches!(second, Err(FrameError::Decode { .. })));
+        std::assert_matches!(second, Err(FrameError::Decode { .. }));
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(second, Some((Err(UnknownRequest::Other), unknown.len())));
         stream[PREFIX] ^= 1;
         let corrupt = parse_request(&stream);
-        assert!(matches!(corrupt, Err(FrameError::Checksum { .. })));
+        std::assert_matches!(corrupt, Err(FrameError::Checksum { .. }));
     }
 
     #[test]

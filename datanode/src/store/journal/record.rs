@@ -438,9 +438,6 @@ mod tests {
     fn partly_created_journal_is_not_an_error() {
         assert_eq!(parse(&Bytes::new()), ParsedJournal::Uninitialized);
         assert_eq!(parse(&vec![0; 64].into()), ParsedJournal::Uninitialized);
-        assert!(matches!(
-            parse(&vec![1; 64].into()),
-            ParsedJournal::Bad(0, _)
-        ));
+        std::assert_matches!(parse(&vec![1; 64].into()), ParsedJournal::Bad(0, _));
     }
 }

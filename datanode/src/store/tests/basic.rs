@@ -546,7 +546,7 @@ fn a_failed_sync_of_the_journal_stops_the_node() {
         assert_eq!(write(&w, 0, b"x").await.unwrap_err().errno, EIO);
         assert!(new_block(&opened.store, 2, 1, SIZE).await.is_err());
         let why = opened.failure.get().unwrap();
-        assert!(matches!(*why, Error::DiskFailed { .. }));
+        std::assert_matches!(*why, Error::DiskFailed { .. });
     });
 }
 

@@ -30,7 +30,7 @@ fn long_lists_of_changes_come_in_pieces() {
         let server = start(&world).await;
         let mut raw = Raw::connect(&world.node("dn"), server.addr()).await;
         let welcome = raw.hello(datanode(0)).await;
-        assert!(matches!(welcome, Some(FromNameNode::Welcome { .. })));
+        std::assert_matches!(welcome, Some(FromNameNode::Welcome { .. }));
         raw.send(ToNameNode::Received {
             replicas: (1..=5_000).map(replica).collect(),
             gone: (5_001..=10_000).map(BlockId).collect(),

@@ -170,7 +170,7 @@ fn a_peer_needs_the_active_level_and_may_have_more_events() {
             }],
         };
         let (answer, mut raw) = greet(member(99, "novelty")).await;
-        assert!(matches!(answer, Some(FromNameNode::Welcome { .. })));
+        std::assert_matches!(answer, Some(FromNameNode::Welcome { .. }));
         let row = Blob(
             overlog::Row::new(&[overlog::Value::Int(1)])
                 .as_bytes()
