@@ -160,10 +160,7 @@ fn large_directories_are_listed_summed_and_deleted() -> Result<()> {
         let summary = user.get_content_summary("/b").await?;
         ensure!((summary.file_count, summary.length, summary.space_consumed) == (3, 10, 30));
         env.sh(&up.mount, "chmod 711 b/c")?;
-        fails(
-            user.get_content_summary("/b").await,
-            "AccessControlException",
-        )?;
+        fails(user.get_content_summary("/b").await, "PermissionDenied")?;
         fails(
             hdfs.delete("/a", false).await,
             "PathIsNotEmptyDirectoryException",
@@ -209,9 +206,9 @@ fn permissions_and_acls_apply_to_hdfs_users() -> Result<()> {
         root.set_permission("/home/locked/secret", 0o600).await?;
         fails(
             cat(&nobody, "/home/locked/secret").await,
-            "AccessControlException",
+            "PermissionDenied",
         )?;
-        fails(nobody.delete("/home", true).await, "AccessControlException")?;
+        fails(nobody.delete("/home", true).await, "PermissionDenied")?;
         ensure!(cat(&nobody, "/home/own").await? == "own");
         let entry = AclEntry::new("user", "access", "r--", Some("nobody".to_owned()));
         root.modify_acl_entries("/home/locked/secret", vec![entry.clone()])
