@@ -118,9 +118,12 @@ class Processes:
             "-d",
             "classes",
         ]
-        self.run("javac", *lint, *paths, source)
+        self.run(
+            "javac", *lint, *paths, source, Path(__file__).with_name("MediaTypes.java")
+        )
         classpath = f"conf:classes:{client_jars()}"
-        return self.run("java", "-cp", classpath, source.stem, *arguments)
+        jax_rs = "-Dorg.apache.hadoop.shaded.javax.ws.rs.ext.RuntimeDelegate=MediaTypes"
+        return self.run("java", jax_rs, "-cp", classpath, source.stem, *arguments)
 
 
 class Boomfs(Processes):
