@@ -331,6 +331,27 @@ fn recovered_namenode_takes_over_datanodes_from_old_namenodes() -> Result<()> {
 }
 
 #[test]
+fn a_snapshot_during_the_review_keeps_the_data_of_a_later_backup() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let mut up = Up::start(&env, &[])?;
+    up.sh("exec 3>log
+        printf first | dd conv=fsync status=none >&3; boomfs backup ../older
+        printf second | dd conv=fsync status=none >&3; boomfs backup ../later")?;
+    for (backup, contents) in [("older", "first"), ("later", "firstsecond")] {
+        up.stop()?;
+        env.script(&format!("$BOOMFS restore {backup} --data data --replace"))?
+            .ok()?;
+        up = Up::start(&env, &[])?;
+        let changes = up.sh("boomfs restore status")?;
+        ensure!(changes.contains("/log"), "{changes}");
+        let read = up.sh("boomfs snapshot create / s >/dev/null; cat .snapshot/s/log")?;
+        ensure!(read == contents, "{backup}: {read}");
+    }
+    up.stop()
+}
+
+#[test]
 #[ignore = "runs in `.ci/long system`"]
 fn a_data_directory_of_up_is_restored_only_from_its_own_backup() -> Result<()> {
     require_fuse!();

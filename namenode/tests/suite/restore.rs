@@ -3,6 +3,7 @@
 use crate::datanodes::{Nodes, cluster, pass};
 use crate::driver::*;
 use crate::helpers::*;
+use crate::snapshots::create_snapshot;
 use overlog::Value;
 
 /// The time of the restore, in microseconds since 2026.
@@ -100,6 +101,39 @@ fn a_file_that_was_open_is_fenced_only_after_the_review() {
     c.ok(&mut a, finish(false));
     pass(&mut c, &a, &nodes, 5);
     assert_eq!(c.column("block_fence", 1), [block]);
+}
+
+#[test]
+fn a_snapshot_during_the_review_fences_the_newest_replicas_at_their_whole_length() {
+    let (mut c, mut a, nodes) = cluster(2, 3);
+    let (ino, block) = file(&mut c, &mut a, "f");
+    c.attr(&mut a, cmd("acquire", ino, "", []));
+    restore(&mut c, AGE);
+    returns(&mut c, &nodes[0], &[(block, 1, 900)]);
+    c.pass(2);
+    let mut a = c.client("later");
+    let mut fence_orders = |c: &mut Driver, live: &[(String, i64)]| {
+        c.sent.clear();
+        assert_eq!(c.err(&mut a, create_snapshot(1, "s")), "EAGAIN");
+        pass(c, &a, live, 2);
+        let mut orders = Vec::new();
+        for (event, row) in c.taken() {
+            if event == "order_conditional_fence" {
+                let fence = row[1].as_list().unwrap()[0].as_list().unwrap().to_vec();
+                orders.push((row[0].clone(), fence[2].clone(), fence[3].clone()));
+            }
+        }
+        orders.sort();
+        orders.dedup();
+        orders
+    };
+    // The other DataNodes may have a newer generation.
+    assert_eq!(fence_orders(&mut c, &nodes[..1]), []);
+    assert_eq!(c.column("block_fence", 1), [block]);
+    returns(&mut c, &nodes[1], &[(block, 3, 400)]);
+    returns(&mut c, &nodes[2], &[(block, 3, 500)]);
+    let expected = ["d2", "d3"].map(|conn| (Value::addr(conn), i(3), i(500)));
+    assert_eq!(fence_orders(&mut c, &nodes), expected);
 }
 
 #[test]
