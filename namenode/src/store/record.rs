@@ -12,7 +12,7 @@ use std::path::Path;
 
 /// The newest directory format that this release opens. A directory's format is the version of its identity record.
 /// Each rule level has one, and a directory gets it only when the cluster is about to activate that level.
-pub const FORMAT: u16 = 6;
+pub const FORMAT: u16 = 7;
 
 const LEVEL_0_FORMAT: u16 = 3;
 
