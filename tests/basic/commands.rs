@@ -93,7 +93,7 @@ fn version_and_help_are_printed() -> Result<()> {
     let release = concat!("boomfs ", env!("CARGO_PKG_VERSION"), "\n");
     assert_eq!(env.boomfs(&["-V"])?.ok()?, release);
     let formats =
-        "rule level: 3\nNameNode data format: 6\nDataNode data format: 3\nwire protocol: 8\n";
+        "rule level: 4\nNameNode data format: 7\nDataNode data format: 3\nwire protocol: 8\n";
     assert_eq!(
         env.boomfs(&["--version"])?.ok()?,
         [release, formats].concat()

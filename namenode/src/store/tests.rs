@@ -266,7 +266,7 @@ fn directory_of_unsupported_format_is_refused_and_unchanged() {
         let e = open(&io).await.unwrap_err();
         assert_eq!(
             e.to_string(),
-            "/nn/identity has format 7, but this release supports only formats up to 6; \
+            "/nn/identity has format 8, but this release supports only formats up to 7; \
              use the release that wrote it, or a newer one"
         );
         assert_eq!(files(&io).await, before);
