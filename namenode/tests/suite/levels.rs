@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 /// The release that introduced each rule level.
-const RELEASES: [&str; 3] = ["0.1.1", "0.1.2", "0.2.0"];
+const RELEASES: [&str; 4] = ["0.1.1", "0.1.2", "0.2.0", "0.3.0"];
 
 fn untar(level: usize, args: &[&str]) -> String {
     let root = env!("CARGO_MANIFEST_DIR");
@@ -96,6 +96,11 @@ fn random_logs_of_level_1_keep_their_meaning() {
 #[test]
 fn random_logs_of_level_2_keep_their_meaning() {
     replay_random_logs(2, ALL_OPS);
+}
+
+#[test]
+fn random_logs_of_level_3_keep_their_meaning() {
+    replay_random_logs(3, ALL_OPS);
 }
 
 fn replay_random_logs(level: usize, ops: usize) {
@@ -225,6 +230,26 @@ fn level_2_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
 }
 
 #[test]
+fn level_3_logs_stay_readable_by_its_release_until_the_upgrade_finishes() {
+    let mut log = old_store(3).configured(1).log;
+    let mut c = replay(3, &log);
+    c.activate_leader();
+    let mut a = c.client("a");
+    let change_log = [b(true), i(60 * SECOND), i(1 << 20)];
+    c.ok(&mut a, cmd("set_change_log", 0, "", change_log));
+    c.ok(&mut a, create_with(1, "f", true, true, 0));
+    let modes = list([list([i(0o777), i(0o022)])]);
+    let make = cmd("make_directories", 1, "a/b", [modes]);
+    c.ok(&mut a, once("key", make));
+    c.pass(13);
+    let mut temporary = c.client("t");
+    let reclaim = crate::reclaim::reclaim(&c, &a, 3, 3);
+    c.ok(&mut temporary, reclaim);
+    log.append(&mut c.log);
+    assert_eq!(replay(3, &log).column("rule_level", 0), [3]);
+}
+
+#[test]
 fn the_level_waits_for_every_namenode() {
     let mut c = replay(0, &old_store(0).configured(1).log);
     c.feed("becomes_leader", vec![list([i(1), i(9)])]);
@@ -308,9 +333,13 @@ fn released_relations_keep_their_stored_names_columns_and_keys() {
 
 /// From 0.2.0 on, a release has aliases itself, so both names of a relation must stay.
 #[test]
-fn relations_of_level_2_keep_their_names_columns_and_keys() {
+fn relations_from_level_2_on_keep_their_names_columns_and_keys() {
+    (2..RELEASES.len()).for_each(assert_relations_are_kept);
+}
+
+fn assert_relations_are_kept(level: usize) {
     let today = boomfs_namenode::rules::program().unwrap();
-    let released = released(2, "namenode.olg");
+    let released = released(level, "namenode.olg");
     for old in &released.relations {
         let is_peer_message = old.location.is_some_and(|at| old.columns[at].name == "To");
         if old.is_event() && !is_peer_message || old.name.starts_with('$') {
