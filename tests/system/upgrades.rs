@@ -7,6 +7,7 @@ use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::{Authority, Principal};
 use boomfs_tests::{TestEnv, Up, eventually};
 use boomfs_wire::role;
+use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::FileExt;
 
@@ -96,9 +97,25 @@ fn directories_of_format_5_open_with_their_contents() -> Result<()> {
 }
 
 #[test]
+fn directories_of_format_6_open_with_their_contents() -> Result<()> {
+    require_fuse!();
+    upgrade_from(6, &["0.3.0/killed", "0.3.0/uneven"])
+}
+
+#[test]
 fn snapshots_views_and_segments_of_format_5_open_also_from_a_backup() -> Result<()> {
     require_fuse!();
-    let (fixture, flags) = ("0.2.0/snapshots", ["--insecure"]);
+    upgrade_snapshots("0.2.0/snapshots")
+}
+
+#[test]
+fn snapshots_views_and_segments_of_format_6_open_also_from_a_backup() -> Result<()> {
+    require_fuse!();
+    upgrade_snapshots("0.3.0/snapshots")
+}
+
+fn upgrade_snapshots(fixture: &str) -> Result<()> {
+    let flags = ["--insecure"];
     let env = unpack(fixture)?;
     env.sh(&env.path("data/datanode-1"), "grep -rq srep segments")?;
     for is_restored in [false, true] {
@@ -114,6 +131,101 @@ fn snapshots_views_and_segments_of_format_5_open_also_from_a_backup() -> Result<
     upgrade(&env, fixture, &flags)?.stop()
 }
 
+/// A killed cluster with coded blocks, overlays, a change log, and policies and views that use former relation names.
+const STORAGE: &str = "0.3.0/storage";
+
+#[test]
+fn stripes_overlays_policies_and_the_change_log_of_format_6_keep_working() -> Result<()> {
+    require_fuse!();
+    let env = unpack(STORAGE)?;
+    let bases = env.sh(&env.path("data"), "find datanode-*/blocks -name '*+*'")?;
+    ensure!(!bases.is_empty(), "the fixture must have overlays");
+    let up = Up::start(&env, &["--insecure"])?;
+    for script in ["contents", "storage", "changes"] {
+        compare(&env, STORAGE, script).context(script)?;
+    }
+    up.stop()?;
+
+    let up = upgrade(&env, STORAGE, &["--insecure"])?;
+    let recorded = fs::read_to_string(format!("{FIXTURES}/{STORAGE}.changes"))?;
+    let recorded = Vec::from_iter(recorded.lines().filter(|line| line.contains("\"cursor\":")));
+    let all = up.boomfs(&["changes", "--json"])?;
+    assert_eq!(Vec::from_iter(all.lines().take(recorded.len())), recorded);
+    let last: Value = serde_json::from_str(recorded.last().context("no records")?)?;
+    let cursor = last["cursor"].as_str().context("no cursor")?;
+    let later = up.boomfs(&["changes", "--json", "--since", cursor])?;
+    ensure!(later.contains(r#""path":"/first/setgid""#), "{later}");
+    ensure!(
+        later.lines().eq(all.lines().skip(recorded.len())),
+        "{later}"
+    );
+
+    policies_and_views_cover_new_files(&up)?;
+    let overwrite = "cksum shared/.snapshot/*/file >../snapshots
+        for file in coded/first shared/file shared/clone; do
+            cat $file >../expected
+            for copy in $file ../expected; do echo new | dd of=$copy bs=1 seek=20000 conv=notrunc,fsync; done
+            boomfs fs cat /$file | cmp - ../expected
+        done
+        cksum shared/.snapshot/*/file | cmp - ../snapshots";
+    up.sh(overwrite)?;
+    up.stop()
+}
+
+#[test]
+fn stripes_overlays_and_policies_of_format_6_keep_working_from_a_backup() -> Result<()> {
+    require_fuse!();
+    let env = unpack(STORAGE)?;
+    env.boomfs(&["restore", "backup", "--data", "data", "--replace"])?
+        .ok()?;
+    let up = Up::start(&env, &["--insecure"])?;
+    compare(&env, STORAGE, "contents")?;
+    compare(&env, STORAGE, "storage")?;
+    eventually(MINUTE, "the end of the review", || {
+        up.boomfs(&["restore", "finish"])
+    })?;
+    // Still at the level of the backup.
+    policies_and_views_cover_new_files(&up)?;
+    up.stop()
+}
+
+#[test]
+fn stripes_of_format_6_are_decoded_without_any_one_datanode() -> Result<()> {
+    require_fuse!();
+    for datanode in ["datanode-1", "datanode-2", "datanode-3"] {
+        let env = unpack(STORAGE)?;
+        let remove_parts = "rm $(grep -rl BOOMRS16 blocks)";
+        env.sh(&env.path("data").join(datanode), remove_parts)?;
+        let up = Up::start(&env, &["--insecure"])?;
+        compare(&env, STORAGE, "contents").context(datanode)?;
+        up.stop()?;
+    }
+    Ok(())
+}
+
+/// Files that the release never saw show that its stored programs still run.
+fn policies_and_views_cover_new_files(up: &Up) -> Result<()> {
+    let has_row = |body: &str| {
+        eventually(MINUTE, body, || {
+            let query = format!("? r(Rows) :- Rows := count<*> {{ {body} }}, Rows > 0;");
+            ensure!(
+                !up.boomfs(&["query", "--json", &query])?.is_empty(),
+                "no row"
+            );
+            Ok(())
+        })
+    };
+    up.sh("for dir in hot cold scratch; do echo new >$dir/new; sync $dir/new; done; touch -d @1 scratch/new")?;
+    has_row(r#"file("/hot/new", I), fileblock(I, _, B), replicas(B, 3, 3)"#)?;
+    has_row(r#"file("/cold/new", I), erasure_code(I, 2, 1)"#)?;
+    has_row(r#"file("/cold/new", I), storage_override("cold", I, "class", ["archive"])"#)?;
+    has_row(r#"trash_entry("/scratch/new")"#)?;
+    assert_eq!(up.sh("ls scratch")?, "first\nsecond\n");
+    up.sh("mkdir new")?;
+    has_row(r#"delegated("/new")"#)?;
+    up.boomfs(&["fsck"]).map(drop)
+}
+
 #[test]
 fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result<()> {
     require_fuse!();
@@ -124,6 +236,12 @@ fn partitions_trash_and_backups_of_format_4_open_with_their_contents() -> Result
 fn partitions_trash_and_backups_of_format_5_open_with_their_contents() -> Result<()> {
     require_fuse!();
     upgrade_partitioned("0.2.0/partitioned")
+}
+
+#[test]
+fn partitions_trash_and_backups_of_format_6_open_with_their_contents() -> Result<()> {
+    require_fuse!();
+    upgrade_partitioned("0.3.0/partitioned")
 }
 
 fn upgrade_partitioned(fixture: &str) -> Result<()> {
@@ -184,7 +302,7 @@ fn directories_of_format_2_run_as_insecure_clusters_with_a_warning() -> Result<(
 #[test]
 fn released_commands_and_queries_give_the_same_results() -> Result<()> {
     require_fuse!();
-    for fixture in ["0.1.1/clean", "0.1.2/clean", "0.2.0/clean"] {
+    for fixture in ["0.1.1/clean", "0.1.2/clean", "0.2.0/clean", "0.3.0/clean"] {
         let env = unpack(fixture)?;
         let up = Up::start(&env, &["--insecure"])?;
         compare(&env, fixture, "contents").context(fixture)?;
@@ -197,9 +315,14 @@ fn released_commands_and_queries_give_the_same_results() -> Result<()> {
 #[test]
 fn a_secure_directory_opens_only_with_its_authority() -> Result<()> {
     require_fuse!();
-    ["0.1.1/secure", "0.1.2/secure", "0.2.0/secure"]
-        .into_iter()
-        .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))
+    [
+        "0.1.1/secure",
+        "0.1.2/secure",
+        "0.2.0/secure",
+        "0.3.0/secure",
+    ]
+    .into_iter()
+    .try_for_each(|fixture| upgrade_secure(fixture).context(fixture))
 }
 
 fn upgrade_secure(fixture: &str) -> Result<()> {
