@@ -325,6 +325,16 @@ impl Inodes {
         known.is_some_and(|known| known != Ino::default() && known != parent)
     }
 
+    /// Whether the kernel references an inode, and was last given this name for it.
+    pub(crate) fn has_entry(&self, ino: Ino, parent: Ino, name: &[u8]) -> bool {
+        self.with(|table| {
+            let entry = (parent, table.hasher().hash_one(name));
+            table
+                .get(&ino)
+                .is_some_and(|inode| (inode.parent, inode.name) == entry)
+        })
+    }
+
     /// Whether the kernel holds a reference to an inode.
     pub(crate) fn is_known(&self, ino: Ino) -> bool {
         self.with(|table| table.contains_key(&ino))

@@ -33,6 +33,12 @@ pub(crate) struct Retry {
     refused: Subject,
     /// What the retry has looked up. `None` if the thread's lookups may belong to a later call.
     found: Option<Vec<Ino>>,
+    /// What it had looked up when `found` ended.
+    passed: Vec<Ino>,
+    /// An unknown call has found a file, so later lookups belong to other calls.
+    is_resolved: bool,
+    /// The kernel is about to repeat the refused lookup, as part of the first attempt.
+    awaits_repetition: bool,
     /// Only a repetition of the last lookup can follow.
     has_ended: bool,
 }
@@ -41,6 +47,14 @@ impl Retry {
     /// Whether the retry has just looked the inode up.
     pub(crate) fn has_found(&self, ino: Ino) -> bool {
         self.found.iter().flatten().any(|found| *found == ino)
+    }
+
+    /// Whether a request in this directory can belong to the retry. Equal arguments do not identify
+    /// an unknown call, because its paths have not been compared.
+    pub(crate) fn continues_in(&self, dir: Ino) -> bool {
+        !self.call.as_ref().is_some_and(SystemCall::is_unknown)
+            || self.has_found(dir)
+            || self.passed.contains(&dir)
     }
 
     /// Whether the thread's lookups still belong to the retry.
@@ -80,15 +94,37 @@ impl Retries {
         let (call, paths) = call.unzip();
         let mut table = self.table();
         table.retain(|_, retry| retry.since.elapsed() < EXPIRY);
+        let earlier = table.get(&key(thread, refused));
         let retry = Retry {
             since: Instant::now(),
             call,
             paths: paths.unwrap_or_default(),
             refused,
             found: follow.then(Vec::new),
+            passed: Vec::new(),
+            is_resolved: false,
+            awaits_repetition: earlier.is_some_and(|retry| retry.awaits_repetition),
             has_ended: false,
         };
         table.insert(key(thread, refused), retry);
+    }
+
+    /// Precedes [`Retries::expect`] for a lookup that checks a cached entry. The kernel takes any error for a changed
+    /// name, and sends the lookup again before it gives up the attempt.
+    pub(crate) fn expect_repetition(&self, thread: u32, refused: Subject) {
+        self.expect(thread, refused, None, false);
+        if let Some(retry) = self.table().get_mut(&key(thread, refused)) {
+            retry.awaits_repetition = true;
+        }
+    }
+
+    /// Whether a lookup is that repetition.
+    pub(crate) fn take_repetition(&self, thread: u32, refused: Subject) -> bool {
+        let mut table = self.table();
+        let retry = table.get_mut(&key(thread, refused));
+        retry.is_some_and(|retry| {
+            std::mem::take(&mut retry.awaits_repetition) && retry.refused == refused
+        })
     }
 
     /// Records the result of a lookup. `displaced` is the inode that the kernel had cached under the name instead.
@@ -100,15 +136,39 @@ impl Retries {
         };
         let was_refused = found.is_some_and(|ino| retry.was_refused(ino));
         match (&mut retry.found, found) {
+            (Some(_), Some(_)) if retry.is_resolved => {}
             (Some(all), Some(ino)) if all.len() < MAX_LOOKUPS => all.push(ino),
             // The inode has a cached name again, so the next request for it need not be the retry.
             (None, _) if was_refused => return,
             // The call may end here.
-            _ => retry.found = None,
+            _ => retry
+                .passed
+                .extend(retry.found.take().into_iter().flatten()),
         }
         if thread != 0 || retry.found.is_some() {
             table.insert(key(thread, [found, None]), retry);
         }
+    }
+
+    /// Whether the thread's retry is that of an unknown call, whose end [`Retries::end_at`] cannot predict.
+    pub(crate) fn is_unknown(&self, thread: u32) -> bool {
+        let table = self.table();
+        let call = table
+            .get(&key(thread, [None; 2]))
+            .and_then(|retry| retry.call.as_ref());
+        call.is_some_and(SystemCall::is_unknown)
+    }
+
+    /// Records that the thread's retry has reached the end of its path.
+    pub(crate) fn resolved(&self, thread: u32) {
+        if let Some(retry) = self.table().get_mut(&key(thread, [None; 2])) {
+            retry.is_resolved = true;
+        }
+    }
+
+    /// Records that the thread has gone on to another call.
+    pub(crate) fn discard(&self, thread: u32) {
+        self.table().remove(&key(thread, [None; 2]));
     }
 
     /// Notes if the kernel ends a retry after this lookup. The thread's next call would otherwise pass unchecked if

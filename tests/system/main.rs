@@ -64,6 +64,7 @@ mod shared_writers;
 mod shortage;
 mod snapshots;
 mod sparse_files;
+mod stale_state;
 mod testbed;
 mod text_encodings;
 mod trash;

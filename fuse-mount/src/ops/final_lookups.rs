@@ -4,6 +4,7 @@
 use super::cached_paths::Verdict;
 use crate::procfs::{self, Purpose, SystemCall, Target};
 use crate::requests::Ticket;
+use crate::retries::Retry;
 use crate::state::{State, failed, name_of};
 use boomfs_client::{At, Attr, Caller, Error, Ino, Kind, errno};
 use fuser::Errno;
@@ -18,10 +19,10 @@ pub(super) enum Found {
 impl State {
     pub(super) async fn find_entry(&self, ticket: &Ticket, at: &At) -> Result<Found, Errno> {
         let (error, confirmed) = match self.lookup_confirming_path(at).await {
-            (Ok(_), _) if self.may_prevent_creation(ticket, at).await? => {
-                return Err(Errno::ENOENT);
+            (Ok(attr), _) => {
+                self.check_existing(ticket, at, attr.ino).await?;
+                return Ok(Found::Entry(attr));
             }
-            (Ok(attr), _) => return Ok(Found::Entry(attr)),
             (Err(error), confirmed) => (error, confirmed),
         };
         if !matches!(error.errno(), errno::ENOENT | errno::ESTALE) {
@@ -45,28 +46,66 @@ impl State {
         Err(Errno::ENOENT)
     }
 
-    /// Whether the caller wants to create this name, and may mean another directory. The name is then hidden, so that the
-    /// kernel sends the request that creates it, which is checked.
-    async fn may_prevent_creation(&self, ticket: &Ticket, at: &At) -> Result<bool, Errno> {
-        let (thread, creates) = (ticket.thread, |call: &SystemCall| {
-            call.target() == Target::New
-        });
+    /// Fails if the caller may want to create this name, and may mean another directory. If the call is known, the name
+    /// is hidden, so that the kernel sends the request that creates it, which is checked.
+    async fn check_existing(&self, ticket: &Ticket, at: &At, ino: Ino) -> Result<(), Errno> {
+        let thread = ticket.thread;
+        if self.retries.take_repetition(thread, ticket.inodes) {
+            return Err(Errno::ESTALE);
+        }
+        let may_create = |call: &SystemCall| {
+            call.target() == Target::New || call.is_unknown() && !procfs::is_kernel_thread(thread)
+        };
+        let is_retry = |retry: Retry| retry.continues_in(at.base) || retry.was_refused(at.base);
         // Under a delegation, the check costs less than reading the call.
         let must_check = match self.check_is_remote(at.base) {
-            true => SystemCall::may_match(thread, creates),
+            true => SystemCall::may_match(thread, may_create),
             false => self.delegates_all,
         };
         if !must_check
-            || self.retry_of(ticket).await.is_some()
+            || self.retry_of(ticket).await.is_some_and(is_retry)
             || !Box::pin(self.was_renamed(at.base, 1, None)).await?
         {
-            return Ok(false);
+            return Ok(());
         }
-        let Some(call) = SystemCall::of(thread).await.filter(creates) else {
-            return Ok(false);
+        let Some(call) = SystemCall::of(thread).await.filter(may_create) else {
+            return Ok(());
         };
+        if call.is_unknown() {
+            return Box::pin(self.refuse_unless_in_successor(ticket, at, ino)).await;
+        }
         let paths = call.paths(thread).await;
-        Ok(paths.is_target(name_of(at)) && paths.is_unique(name_of(at)))
+        match paths.is_target(name_of(at)) && paths.is_unique(name_of(at)) {
+            true => Err(Errno::ENOENT),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails with ESTALE if only the renamed directory has the name. It cannot be hidden from an unknown call, which
+    /// may need it and may have reached the directory in another way.
+    async fn refuse_unless_in_successor(
+        &self,
+        ticket: &Ticket,
+        at: &At,
+        ino: Ino,
+    ) -> Result<(), Errno> {
+        let Some(way) = self.dentries.paths(at.base, |_, _| true).pop() else {
+            return Ok(());
+        };
+        if procfs::can_start_at(ticket.thread, at.base)
+            || self.lookup_by_path(way, at).await.is_ok()
+        {
+            return Ok(());
+        }
+        if self.inodes.has_entry(ino, at.base, name_of(at))
+            || self
+                .dentries
+                .target(at)
+                .is_some_and(|known| self.inodes.is_known(known))
+        {
+            self.retries.expect_repetition(ticket.thread, ticket.inodes);
+        }
+        Err(Errno::ESTALE)
     }
 
     /// Also returns the cached path that the NameNode has found to lead to the directory of a missing name.
@@ -122,7 +161,7 @@ impl State {
             return Ok(());
         };
         let is_retried = match call.purpose() {
-            Purpose::Inspect | Purpose::Bind | Purpose::Unknown => false,
+            Purpose::Inspect | Purpose::Bind => false,
             // A request that creates the name follows, and is checked.
             Purpose::Add => {
                 let paths = call.paths(ticket.thread).await;
@@ -133,7 +172,9 @@ impl State {
         // The kernel ignores ESTALE when it checks a cached entry, and looks the name up again in the same directory. So
         // only the lookup of the directory shows that the retry has begun.
         let retry = self.retry_of(ticket).await;
-        let is_retry = retry.is_some_and(|retry| retry.has_found(at.base) || !retry.is_resolving());
+        let is_retry = retry.is_some_and(|retry| {
+            retry.has_found(at.base) || !retry.is_resolving() && retry.continues_in(at.base)
+        });
         let thread = ticket.thread;
         if !is_retried
             || is_retry

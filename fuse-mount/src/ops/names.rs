@@ -50,6 +50,9 @@ impl State {
             Err(_) => None,
         };
         self.retries.looked_up(ticket.thread, found, displaced);
+        if let Ok((attr, _)) = &result {
+            self.limit_unknown_retry(ticket, attr.kind).await;
+        }
         if result.as_ref().err() != Some(&Errno::ESTALE) {
             let (exists, is_repeated) = (found.is_some(), displaced.is_some());
             self.retries

@@ -47,7 +47,7 @@ pub(super) fn is_retry(ticket: &Ticket) -> bool {
 
 /// Whether the request may belong to `bind`, which the kernel does not retry.
 async fn may_be_bind(ticket: &Ticket) -> bool {
-    let is_bind = |call: SystemCall| call.purpose() == Purpose::Bind;
+    let is_bind = |call: SystemCall| matches!(call.purpose(), Purpose::Bind | Purpose::Unknown);
     matches!(ticket.call, Call::Mknod) && SystemCall::of(ticket.thread).await.is_none_or(is_bind)
 }
 
@@ -74,10 +74,10 @@ impl State {
     pub(super) fn paths_of_entry_change(&self, ticket: &Ticket) -> Vec<CachedPaths> {
         let [first, second] = ticket.inodes;
         let inodes = first.into_iter().chain(second.filter(|_| second != first));
-        // A retry does not record its directories if the name in them is missing, so the call alone identifies it.
-        let is_same_call = ticket.retry.get().is_some_and(|retry| retry.call.is_some());
+        // A retry has stopped following its lookups if the name in the directory is missing.
+        let same_call = ticket.retry.get().filter(|retry| retry.call.is_some());
         let is_needed = |ino: &Ino| {
-            !is_same_call
+            !same_call.is_some_and(|retry| retry.continues_in(*ino))
                 && !is_retry_for(ticket, *ino)
                 && (self.delegates_all || !self.client.is_delegated(*ino))
         };
@@ -109,6 +109,20 @@ impl State {
         let is_same =
             retry.call == SystemCall::of(thread).await && retry.paths == call.paths(thread).await;
         is_same.then_some(retry)
+    }
+
+    /// Keeps later calls from adding their lookups to the retry of an unknown call. Follows [`Retries::looked_up`].
+    ///
+    /// [`Retries::looked_up`]: crate::retries::Retries::looked_up
+    pub(super) async fn limit_unknown_retry(&self, ticket: &Ticket, found: FileType) {
+        if !self.retries.is_unknown(ticket.thread) {
+            return;
+        }
+        if Box::pin(self.retry_of(ticket)).await.is_none() {
+            self.retries.discard(ticket.thread);
+        } else if !matches!(found, FileType::Directory | FileType::Symlink) {
+            self.retries.resolved(ticket.thread);
+        }
     }
 
     /// The errno to reply with. Prepares for the kernel's retry after ESTALE.

@@ -30,6 +30,8 @@ const RENAMEAT: c_long = libc::SYS_renameat;
 const RENAMEAT: c_long = 38;
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const RENAMEAT: c_long = c_long::MIN;
+/// Replaces a number that is not from this architecture's table.
+const FOREIGN: c_long = c_long::MAX;
 
 /// What a system call does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,10 +48,10 @@ pub(crate) enum Purpose {
     Change,
     /// Removes a name, or renames it and replaces any file that has the new name.
     Remove,
-    /// Any operation of an `io_uring`.
-    Unknown,
-    /// Everything else, including all calls on descriptors.
+    /// A recognized call with none of these purposes, such as one on a descriptor.
     Other,
+    /// Any call that is not recognized, including the operations of an `io_uring`. It may have any purpose.
+    Unknown,
 }
 
 /// What a system call requires of the last name of its last path.
@@ -147,15 +149,15 @@ fn path_at(thread: u32, mut address: u64) -> Option<Vec<u8>> {
     None
 }
 
-/// The system call that a thread sleeps in; `None` if it is running or not visible.
+/// The system call that a thread sleeps in; `None` if it is running, not visible or has other numbers.
 fn system_call(thread: u32) -> Option<i64> {
-    let text = system_call_line(thread)?;
-    text.split_ascii_whitespace().next()?.parse().ok()
+    let call = SystemCall::parse(&system_call_line(thread)?)?;
+    Some(call.number).filter(|number| *number != FOREIGN)
 }
 
 /// Whether a thread may be in a write system call. True if it is running or not visible.
 pub(crate) fn may_write(thread: u32) -> bool {
-    const WRITE: [i64; 8] = [
+    const WRITE: [i64; 9] = [
         libc::SYS_write,
         libc::SYS_writev,
         libc::SYS_pwrite64,
@@ -163,6 +165,7 @@ pub(crate) fn may_write(thread: u32) -> bool {
         libc::SYS_pwritev2,
         libc::SYS_sendfile,
         libc::SYS_splice,
+        libc::SYS_io_submit,
         libc::SYS_io_uring_enter,
     ];
     system_call(thread).is_none_or(|call| WRITE.contains(&call))
@@ -219,7 +222,10 @@ impl SystemCall {
         let mut words = line.split_ascii_whitespace();
         let number = words.next()?.parse().ok()?;
         let hexadecimal = |word: &str| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok();
-        let words = words.map(hexadecimal).collect::<Option<_>>()?;
+        let words: Vec<u64> = words.map(hexadecimal).collect::<Option<_>>()?;
+        // A 32-bit program numbers its calls differently. A worker of the kernel has no user stack and makes no calls.
+        let is_foreign = matches!(words[..], [_, _, _, _, _, _, stack, _] if stack >> 32 == 0);
+        let number = if is_foreign { FOREIGN } else { number };
         Some(SystemCall { number, words })
     }
 
@@ -260,7 +266,32 @@ impl SystemCall {
             // Without a path, this is `futimens`.
             libc::SYS_utimensat if self.argument(1) != 0 => Purpose::Change,
             SETXATTRAT | REMOVEXATTRAT if !self.has_flag(2, libc::AT_EMPTY_PATH) => Purpose::Change,
-            libc::SYS_io_uring_enter => Purpose::Unknown,
+            libc::SYS_openat
+            | libc::SYS_renameat2
+            | libc::SYS_execve
+            | libc::SYS_execveat
+            | libc::SYS_chdir
+            | libc::SYS_statfs
+            | libc::SYS_inotify_add_watch
+            | libc::SYS_connect
+            | libc::SYS_utimensat
+            | SETXATTRAT
+            | REMOVEXATTRAT
+            | libc::SYS_fchmod
+            | libc::SYS_fchown
+            | libc::SYS_ftruncate
+            | libc::SYS_fsetxattr
+            | libc::SYS_fremovexattr => Purpose::Other,
+            // These remove set-id bits and file capabilities.
+            libc::SYS_write
+            | libc::SYS_writev
+            | libc::SYS_pwrite64
+            | libc::SYS_pwritev
+            | libc::SYS_pwritev2
+            | libc::SYS_sendfile
+            | libc::SYS_splice
+            | libc::SYS_copy_file_range
+            | libc::SYS_fallocate => Purpose::Other,
             _ => self.legacy_purpose(),
         }
     }
@@ -310,6 +341,10 @@ impl SystemCall {
         }
     }
 
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.purpose() == Purpose::Unknown
+    }
+
     pub(crate) fn renames(&self) -> bool {
         self.purpose() != Purpose::Add && self.has_two_paths()
     }
@@ -346,13 +381,19 @@ impl SystemCall {
             | libc::SYS_utime
             | libc::SYS_utimes => Purpose::Change,
             libc::SYS_futimesat if self.argument(1) != 0 => Purpose::Change,
-            _ => Purpose::Other,
+            libc::SYS_open | libc::SYS_creat | libc::SYS_rmdir | libc::SYS_futimesat => {
+                Purpose::Other
+            }
+            _ => Purpose::Unknown,
         }
     }
 
     #[cfg(not(target_arch = "x86_64"))]
     fn legacy_purpose(&self) -> Purpose {
-        Purpose::Other
+        match self.number {
+            RENAMEAT => Purpose::Other,
+            _ => Purpose::Unknown,
+        }
     }
 }
 
@@ -393,6 +434,13 @@ mod tests {
             (libc::SYS_utimensat, "0x3 0x0 0x0", Purpose::Other),
             (SETXATTRAT, "0x3 0x7f00 0x1000", Purpose::Other),
             (libc::SYS_fchmod, "0x3 0x1a4", Purpose::Other),
+            (libc::SYS_openat2, "0x3 0x7f00 0x7f10", Purpose::Unknown),
+            (100_000, "0x3", Purpose::Unknown),
+            (
+                libc::SYS_fchownat,
+                "0x3 0x0 0x0 0x0 0x0 0x0 0xffd01000 0xf7f01000",
+                Purpose::Unknown,
+            ),
             (
                 libc::SYS_renameat2,
                 "0x3 0x7f00 0x3 0x7f10 0x0",
