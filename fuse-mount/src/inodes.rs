@@ -85,6 +85,8 @@ struct Inode {
     parent: Ino,
     /// The hash of that entry's name.
     name: u64,
+    /// The kernel may also have an entry with an earlier name.
+    has_other_entry: bool,
     /// When the inode was last seen without extended attributes.
     plain: Option<Instant>,
     /// When its attributes were last read from the NameNode, or it was last open.
@@ -196,6 +198,8 @@ type Table = HashMap<Ino, Box<Inode>>;
 #[derive(Debug, Default)]
 pub(crate) struct Inodes {
     table: Mutex<Table>,
+    /// The inodes with `is_kept`, and those that have had it since [`Inodes::kept`] was last called.
+    kept: Mutex<Vec<Ino>>,
 }
 
 impl Inodes {
@@ -278,6 +282,8 @@ impl Inodes {
             let inode = table.get_mut(&ino);
             if let Some(inode) = inode.filter(|inode| from.is_none_or(|from| from == inode.parent))
             {
+                let is_placed = from.is_none() && inode.parent != Ino::default();
+                inode.has_other_entry |= is_placed && (inode.parent, inode.name) != (to, name);
                 (inode.parent, inode.name) = (to, name);
             }
         });
@@ -307,11 +313,33 @@ impl Inodes {
     /// Records that this mount has removed a name of a file. Returns true if it must keep the file alive until
     /// [`Inodes::forget`] returns true.
     pub(crate) fn keep_unlinked(&self, ino: Ino) -> bool {
-        self.with(|table| {
+        let is_new = self.with(|table| {
             let last_link = table
                 .get_mut(&ino)
                 .filter(|inode| inode.has_one_link && inode.lookups > 0);
             last_link.is_some_and(|inode| !std::mem::replace(&mut inode.is_kept, true))
+        });
+        if is_new {
+            self.kept
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(ino);
+        }
+        is_new
+    }
+
+    /// The files that this mount keeps alive.
+    pub(crate) fn kept(&self) -> Vec<Ino> {
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.retain(|ino| self.is_kept(*ino));
+        kept.clone()
+    }
+
+    /// Stops keeping a file that the kernel may reference only through an outdated name. Returns true if it was kept.
+    pub(crate) fn release_renamed(&self, ino: Ino) -> bool {
+        self.with(|table| {
+            let renamed = table.get_mut(&ino).filter(|inode| inode.has_other_entry);
+            renamed.is_some_and(|inode| std::mem::take(&mut inode.is_kept))
         })
     }
 

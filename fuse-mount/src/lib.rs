@@ -49,6 +49,7 @@ mod stats;
 mod substitutes;
 mod syncfs;
 mod unreleased;
+mod upkeep;
 mod watchdog;
 
 #[doc(hidden)]

@@ -111,6 +111,17 @@ impl Notify {
         tokio::task::spawn_blocking(expire).await.unwrap_or(false)
     }
 
+    /// Makes the kernel drop the unused names of these inodes, and forget those that nothing else references. False
+    /// before Linux 6.18.
+    pub(crate) async fn prune(&self, inodes: &[Ino]) -> bool {
+        let Some(notifier) = self.notifier.get().cloned() else {
+            return true;
+        };
+        let numbers = Vec::from_iter(inodes.iter().map(|ino| INodeNo(ino.0)));
+        let prune = move || notifier.prune(&numbers).is_ok();
+        tokio::task::spawn_blocking(prune).await.unwrap_or(true)
+    }
+
     /// Invalidates attributes and pages before returning. The calling request must not have any pages locked.
     pub(crate) async fn drop_pages_first(&self, ino: Ino) {
         if let Some(notifier) = self.notifier.get().cloned() {

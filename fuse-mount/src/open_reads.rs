@@ -32,8 +32,9 @@ impl State {
     }
 }
 
-/// Starts a task that ends with the mount.
+/// Starts the periodic tasks, which end with the mount.
 pub(crate) fn report_hourly(state: &Arc<State>) {
+    crate::upkeep::start(state);
     let (weak, io) = (Arc::downgrade(state), state.client.io().0.clone());
     state.runtime.spawn(boomfs_io::boxed(async move {
         loop {
