@@ -119,6 +119,8 @@ pub(crate) struct OpenMode {
     pub append: bool,
     pub truncate: bool,
     pub exclusive: bool,
+    /// The kernel opens a program to run it.
+    pub executes: bool,
     /// `O_DSYNC` or `O_SYNC`: data is durable when a write returns.
     pub sync: bool,
     /// `O_SYNC`: the modification time is durable too.
@@ -126,6 +128,9 @@ pub(crate) struct OpenMode {
     /// Its reads are reported: it can read the old contents, and lacks `O_NOATIME`.
     pub is_read: bool,
 }
+
+/// The kernel's own open flag for `execve`.
+const FMODE_EXEC: i32 = 0x20;
 
 impl OpenMode {
     pub(crate) fn new(flags: OpenFlags) -> OpenMode {
@@ -136,6 +141,7 @@ impl OpenMode {
             append: set(OFlags::APPEND),
             truncate: set(OFlags::TRUNC),
             exclusive: set(OFlags::EXCL),
+            executes: flags.0 & FMODE_EXEC != 0,
             // O_SYNC includes the O_DSYNC bit.
             sync: flags.0 & libc::O_DSYNC != 0,
             sync_time: flags.0 & libc::O_SYNC & !libc::O_DSYNC != 0,

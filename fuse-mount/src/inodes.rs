@@ -10,6 +10,7 @@
 
 use crate::convert::{file_attr, partial_file_attr};
 use crate::hash::HashMap;
+use crate::kernel_permissions::{Difference, KernelPermissions};
 use crate::kernel_size::KernelSize;
 use crate::overtaking_reads::OvertakingReads;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
@@ -73,8 +74,7 @@ struct Inode {
     was_read: bool,
     /// When the kernel last read into its page cache.
     filled: Option<Instant>,
-    /// The mode, owner and group in the last attributes.
-    permissions: [u32; 3],
+    permissions: KernelPermissions,
     size: KernelSize,
     /// Allocated on first use, and freed by the last close.
     overtaking: Option<Box<OvertakingReads>>,
@@ -141,7 +141,7 @@ impl Inode {
     }
 
     fn has_permissions_of(&self, attr: &Attr) -> bool {
-        self.permissions == [attr.mode, attr.uid, attr.gid]
+        self.permissions.difference(attr) != Difference::Mode
     }
 
     fn record_size(&mut self, attr: &Attr, is_writer: bool) {
@@ -225,10 +225,13 @@ impl Inodes {
             let stale = inode.is_stale(version.contents, turn);
             inode.has_pages &= !stale;
             inode.outdated += u64::from(stale && inode.opens > 0);
+            let is_quiet = inode.told == Some(version)
+                && turn.is_none()
+                && inode.invalidated == inode.outdated;
             inode.told = Some(version);
             inode.newest = inode.newest.max(version.contents);
             inode.record_size(attr, turn.is_some());
-            inode.permissions = [attr.mode, attr.uid, attr.gid];
+            inode.permissions.offered(attr, is_quiet, Instant::now());
             inode.has_one_link = attr.kind == Kind::File && attr.nlink == 1;
             inode.copy_up &= attr.nlink == 0;
             inode.confirmed = Some(Instant::now());
@@ -300,7 +303,10 @@ impl Inodes {
             let (ino, inode) = named.max_by_key(|(_, inode)| inode.confirmed)?;
             Some(match &inode.last {
                 Some(last) => file_attr(&last.attr),
-                None => partial_file_attr(*ino, inode.told?.size, inode.permissions),
+                None => {
+                    let told = inode.permissions.told?;
+                    partial_file_attr(*ino, inode.told?.size, [told.mode, told.uid, told.gid])
+                }
             })
         })
     }
@@ -475,6 +481,21 @@ impl Inodes {
     /// Records which thread removed a file's capabilities, and returns the previous record.
     pub(crate) fn replace_capability_remover(&self, ino: Ino, thread: Option<u32>) -> Option<u32> {
         self.with(|table| std::mem::replace(&mut table.get_mut(&ino)?.capability_remover, thread))
+    }
+
+    pub(crate) fn permissions(&self, ino: Ino) -> KernelPermissions {
+        self.with(|table| Some(table.get(&ino)?.permissions))
+            .unwrap_or_default()
+    }
+
+    /// Records that the kernel's attributes were invalidated, so that it will fetch these permissions or later ones.
+    pub(crate) fn permissions_invalidated(&self, attr: &Attr) {
+        self.with(|table| {
+            if let Some(inode) = table.get_mut(&attr.ino) {
+                inode.permissions.offered(attr, false, Instant::now());
+                inode.plain = inode.plain.filter(|_| !attr.extended);
+            }
+        });
     }
 
     /// Whether the kernel was last told that a directory has no permission bits.

@@ -27,6 +27,7 @@ mod handles;
 mod hash;
 mod inode_update;
 mod inodes;
+mod kernel_permissions;
 mod kernel_size;
 mod lock_grants;
 mod lookup_errors;

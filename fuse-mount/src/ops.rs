@@ -12,6 +12,7 @@ mod listing;
 mod locked_names;
 pub(crate) mod locks;
 mod names;
+mod permissions;
 mod read;
 mod revalidate;
 mod set_id;

@@ -92,11 +92,89 @@ static void unknown_call(int call, int is_cached) {
     CHECK(!chdir("/"));
 }
 
+enum { USER = 4001, GROUP = 4002 };
+
+static int open_as_user(const char *path, int flags) {
+    gid_t groups[] = {GROUP};
+    CHECK(!setgroups(1, groups) && !setegid(USER) && !seteuid(USER));
+    int fd = open(path, flags), error = errno;
+    if (fd >= 0 && flags & O_DIRECTORY) CHECK(syscall(SYS_getdents64, fd, (char[4096]){0}, 4096) > 0);
+    CHECK(!seteuid(0) && !setegid(0));
+    errno = error;
+    return fd < 0 ? -1 : close(fd);
+}
+
+/* Sets an ACL that differs from mode 0777 only in the permissions of USER. */
+static void set_acl(const char *path, int bits) {
+    struct { uint32_t version; struct { uint16_t tag, bits; uint32_t id; } entries[5]; } acl =
+        {2, {{1, 7, -1}, {2, bits, USER}, {4, 7, -1}, {16, 7, -1}, {32, 7, -1}}};
+    CHECK(!setxattr(path, "system.posix_acl_access", &acl, sizeof acl, 0));
+}
+
+enum revocation { MODE, OWNER, OWNING_GROUP, NEW_ACL, CHANGED_ACL, REVOCATIONS };
+
+static void allow(const char *path, enum revocation how) {
+    if (how == OWNER) CHECK(!chown(path, USER, 0) && !chmod(path, 0700));
+    if (how == OWNING_GROUP) CHECK(!chown(path, 0, GROUP) && !chmod(path, 0770));
+    if (how == CHANGED_ACL) set_acl(path, 7);
+    if (how == MODE || how == NEW_ACL) CHECK(!chmod(path, 0777));
+}
+
+static void deny(const char *path, enum revocation how) {
+    if (how == MODE) CHECK(!chmod(path, 0700));
+    else if (how == OWNER || how == OWNING_GROUP) CHECK(!chown(path, 0, 0));
+    else set_acl(path, 0);
+}
+
+enum use { READING, TRUNCATING, HELD_OPEN, LISTING, USES };
+
+static void revoked_access(enum revocation how, const char *changed, enum use use) {
+    snprintf(name, sizeof name, "revoked-%d-%zu-%d", how, strlen(changed), use);
+    CHECK(!mkdir(THERE(""), 0777) && !mkdir(THERE("/d"), 0777));
+    put(THERE("/d/f"), 0, "public");
+    allow(THERE(changed), how);
+    const char *opened = use == LISTING ? "/d" : "/d/f";
+    int flags = use == LISTING ? O_DIRECTORY | O_NONBLOCK : use == TRUNCATING ? O_WRONLY | O_TRUNC : O_RDONLY;
+    int held = open(HERE("/d/f"), use == HELD_OPEN ? O_RDONLY : O_PATH);
+    struct stat status;
+    if (use == HELD_OPEN) CHECK(read(held, (char[8]){0}, 8) == 6);
+    CHECK(!open_as_user(HERE(opened), flags));
+    deny(THERE(changed), how);
+    put(THERE("/d/f"), 0, "secret");
+    /* The kernel ignores these attributes, because its pages are invalidated during the request. */
+    if (use == HELD_OPEN) CHECK(!statx(held, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_MODE, &(struct statx){0}));
+    FAILS(open_as_user(HERE(opened), flags), EACCES);
+    FAILS(open_as_user(HERE(opened), flags), EACCES);
+    CHECK(!stat(THERE("/d/f"), &status) && status.st_size == 6 && !close(held));
+}
+
+static void retained_access(void) {
+    strcpy(name, "retained");
+    CHECK(!mkdir(THERE(""), 0777) && !mkdir(THERE("/d"), 0777));
+    put(THERE("/d/f"), 0, "text");
+    CHECK(!open_as_user(HERE("/d/f"), O_RDONLY) && !chmod(THERE("/d/f"), 0644));
+    CHECK(!open_as_user(HERE("/d/f"), O_RDONLY) && !chdir(HERE("/d")) && !chmod(THERE(""), 0700));
+    /* A relative path does not lead through the closed directory. */
+    for (int round = 0; round < 3; round++) CHECK(!open_as_user("f", O_RDONLY));
+    FAILS(open_as_user(HERE("/d/f"), O_RDONLY), EACCES);
+    CHECK(!chdir("/") && !chmod(THERE("/d/f"), 0) && !open2(HERE("/d/f"), O_RDWR));
+}
+
+static void permissions(void) {
+    for (int how = 0; how < REVOCATIONS; how++) {
+        for (int use = 0; use < LISTING; use++)
+            revoked_access(how, "/d/f", use), revoked_access(how, "/d", use), revoked_access(how, "", use);
+        revoked_access(how, "/d", LISTING);
+    }
+    retained_access();
+}
+
 int main(int count, char **words) {
     CHECK(count == 4);
     roots[0] = words[2], roots[1] = words[3];
     umask(0);
     if (!strcmp(words[1], "unknown"))
         for (int at = 0; at < 16; at++) unknown_call(at / 2, at % 2);
+    if (!strcmp(words[1], "permissions")) permissions();
     return 0;
 }

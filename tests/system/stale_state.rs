@@ -52,3 +52,10 @@ fn a_deleted_file_is_freed_although_the_kernel_has_cached_an_earlier_name() -> R
     await_files(1)?;
     mounts.stop()
 }
+
+/// S21, S34.
+#[test]
+fn an_open_is_checked_against_the_current_permissions() -> Result<()> {
+    require_fuse!();
+    run("permissions")
+}

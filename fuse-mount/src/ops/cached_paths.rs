@@ -20,6 +20,8 @@ pub(super) enum Verdict {
     Outdated,
     /// No name is outdated, and the check has read no attributes.
     Accepted,
+    /// The caller may not search one of the directories.
+    Denied,
 }
 
 /// Gives the same answer for a directory each time, although a delegation can begin or end at any moment.
@@ -116,17 +118,33 @@ impl State {
     }
 
     pub(super) async fn verify(&self, paths: &CachedPaths) -> Result<Verdict, Errno> {
+        self.verify_as(None, paths).await
+    }
+
+    /// Also checks that `searcher` may search the directories that are not delegated.
+    pub(super) async fn verify_as(
+        &self,
+        searcher: Option<&Caller>,
+        paths: &CachedPaths,
+    ) -> Result<Verdict, Errno> {
         let mut verdict = Verdict::Accepted;
         for (at, expected) in &paths.expected {
             if self.client.cached_entry(at) == Some(Some(*expected)) {
                 continue;
             }
-            match self.client.lookup(&Caller::CHECKED, at, false).await {
+            let searcher = searcher.filter(|_| !self.client.is_delegated(at.base));
+            let anyone = Caller::CHECKED;
+            match self
+                .client
+                .lookup(searcher.unwrap_or(&anyone), at, false)
+                .await
+            {
                 Ok(attr) if attr.ino != *expected => return Ok(Verdict::Outdated),
                 Ok(attr) if attr.ino == paths.ino => verdict = Verdict::Current(attr),
                 Ok(_) => {}
                 Err(error) => match error.errno() {
                     errno::ENOENT | errno::ENOTDIR | errno::ELOOP => return Ok(Verdict::Outdated),
+                    errno::EACCES if searcher.is_some() => return Ok(Verdict::Denied),
                     // A restricted certificate may have lost access to the directory.
                     errno::EACCES | errno::EPERM => {}
                     _ => return Err(failed("lookup", &error)),

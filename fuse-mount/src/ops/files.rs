@@ -118,7 +118,10 @@ impl State {
                 self.truncate_at_open(ticket, requester, file, kill_set_id)
                     .await?
             }
-            false => self.check_open(ticket, file.ino).await?,
+            false => {
+                self.check_open(ticket, requester, file.ino, file.opened)
+                    .await?
+            }
         };
         let turn = self.apply_uncommitted(&mut attr);
         if !truncate {
@@ -160,7 +163,7 @@ impl State {
                 false => Ok(()),
             }
         };
-        let check = self.check_open(ticket, file.ino);
+        let check = self.check_open(ticket, requester, file.ino, file.opened);
         let (checked, leased) = tokio::join!(biased; check, lease);
         checked?;
         leased.map_err(fail)?;

@@ -9,6 +9,7 @@ use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
 };
 use crate::inode_update::InodeUpdate;
+use crate::kernel_permissions::Difference;
 use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{At, Attr, Caller, Entry, Error, Ino, Kind, errno};
@@ -125,8 +126,11 @@ impl State {
                 dir.page.lock().await.preloaded = Some(Instant::now());
             }
         };
-        let (checked, ()) = tokio::join!(self.check_names(ticket, ino), preload);
-        checked.map(|_| self.dirs.add(dir))
+        let (checked, ()) = tokio::join!(self.check_names(ticket, None, ino), preload);
+        if let Some(attr) = checked? {
+            self.check_directory_permissions(ticket, &attr).await?;
+        }
+        Ok(self.dirs.add(dir))
     }
 
     /// Reads the first page with one request that also confirms the directory's cached path, if that is possible.
@@ -199,7 +203,7 @@ impl State {
         })
     }
 
-    /// Fills the page. Fails or returns false if `via` may not lead to the directory.
+    /// Fills the page. Fails or returns false if `via` may not lead to the directory, or it has other permissions.
     async fn fetch(
         &self,
         dir: Ino,
@@ -211,11 +215,13 @@ impl State {
         let (client, caller, now) = (&self.client, &Caller::CHECKED, self.now());
         let mut version = None;
         if from_start && self.listings.is_repeated(dir, now.at, self.ttl) {
+            let is_opening = via.is_some();
             let attr = match via.take() {
                 Some(via) => client.lookup(caller, via, false).await?,
                 None => client.getattr(caller, dir).await?,
             };
-            if attr.ino != dir {
+            let difference = || self.inodes.permissions(dir).difference(&attr);
+            if attr.ino != dir || is_opening && difference() != Difference::None {
                 return Ok(false);
             }
             version = Some(DirVersion::of(&attr));

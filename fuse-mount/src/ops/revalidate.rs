@@ -4,6 +4,8 @@
 //! they must not be refused.
 
 use super::cached_paths::{CachedPaths, Verdict};
+use crate::caller::Requester;
+use crate::convert::OpenMode;
 use crate::counters::Call;
 use crate::procfs::{self, Purpose, SystemCall};
 use crate::requests::Ticket;
@@ -91,7 +93,7 @@ impl State {
         paths: &[CachedPaths],
     ) -> Result<(), Errno> {
         let check = async |paths: Option<&CachedPaths>| match paths {
-            Some(paths) => self.check_paths(ticket, paths).await.map(drop),
+            Some(paths) => self.check_paths(ticket, None, paths).await.map(drop),
             None => Ok(()),
         };
         match tokio::try_join!(check(paths.first()), check(paths.get(1))) {
@@ -173,42 +175,79 @@ impl State {
     pub(super) async fn check_names(
         &self,
         ticket: &Ticket,
+        searcher: Option<&Caller>,
         ino: Ino,
     ) -> Result<Option<Attr>, Errno> {
         if is_retry_for(ticket, ino) {
             return Ok(None);
         }
-        self.check_paths(ticket, &self.cached_paths(ino)).await
+        self.check_paths(ticket, searcher, &self.cached_paths(ino))
+            .await
     }
 
     async fn check_paths(
         &self,
         ticket: &Ticket,
+        searcher: Option<&Caller>,
         paths: &CachedPaths,
     ) -> Result<Option<Attr>, Errno> {
-        match self.verify(paths).await? {
+        let mut verdict = self.verify_as(searcher, paths).await?;
+        if matches!(verdict, Verdict::Denied) {
+            Box::pin(self.recheck_directories(ticket, paths.ino, false)).await?;
+            verdict = Box::pin(self.verify(paths)).await?;
+        }
+        match verdict {
             Verdict::Current(attr) => Ok(Some(attr)),
             // The NFS server uses file handles.
             Verdict::Outdated if !procfs::is_kernel_thread(ticket.thread) => Err(Errno::ESTALE),
-            Verdict::Outdated | Verdict::Accepted => Ok(None),
+            Verdict::Outdated | Verdict::Accepted | Verdict::Denied => Ok(None),
         }
     }
 
     /// The current attributes of a file that is being opened. The lookup of its name takes the place of a `getattr`.
-    pub(super) async fn check_open(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
-        let checked = self.check_open_once(ticket, ino).await;
+    pub(super) async fn check_open(
+        &self,
+        ticket: &Ticket,
+        requester: &Requester,
+        ino: Ino,
+        opened: OpenMode,
+    ) -> Result<Attr, Errno> {
+        let searcher = self.searcher(requester, ino);
+        let mut checked = self.check_open_once(ticket, searcher.as_ref(), ino).await;
         if matches!(checked, Err(Errno::ESTALE)) {
             self.removals.wait(|file| *file == Some(ino)).await;
             if self.inodes.is_kept(ino) {
-                return Box::pin(self.check_open_once(ticket, ino)).await;
+                checked = Box::pin(self.check_open_once(ticket, searcher.as_ref(), ino)).await;
             }
         }
-        checked
+        let attr = checked?;
+        self.check_permissions(ticket, requester, opened, &attr, is_retry(ticket))
+            .await?;
+        Ok(attr)
     }
 
-    async fn check_open_once(&self, ticket: &Ticket, ino: Ino) -> Result<Attr, Errno> {
-        if let Some(attr) = self.check_names(ticket, ino).await? {
+    async fn check_open_once(
+        &self,
+        ticket: &Ticket,
+        searcher: Option<&Caller>,
+        ino: Ino,
+    ) -> Result<Attr, Errno> {
+        if let Some(attr) = self.check_names(ticket, searcher, ino).await? {
             return Ok(attr);
+        }
+        // The name needs no check, but the permissions of the directory in which its lookup began may be old.
+        if let Some(path) = searcher.and_then(|_| self.remote_path(ino)) {
+            let paths = CachedPaths {
+                ino,
+                expected: vec![(path, ino)],
+            };
+            match Box::pin(self.verify_as(searcher, &paths)).await? {
+                Verdict::Current(attr) => return Ok(attr),
+                Verdict::Denied => {
+                    Box::pin(self.recheck_directories(ticket, ino, is_retry(ticket))).await?
+                }
+                Verdict::Outdated | Verdict::Accepted => {}
+            }
         }
         let attr = self.client.getattr(&Caller::CHECKED, ino).await;
         let attr = attr.map_err(|error| failed_inode("open", &error))?;
