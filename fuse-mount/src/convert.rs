@@ -119,6 +119,7 @@ pub(crate) struct OpenMode {
     pub append: bool,
     pub truncate: bool,
     pub exclusive: bool,
+    pub direct: bool,
     /// The kernel opens a program to run it.
     pub executes: bool,
     /// `O_DSYNC` or `O_SYNC`: data is durable when a write returns.
@@ -133,6 +134,11 @@ pub(crate) struct OpenMode {
 const FMODE_EXEC: i32 = 0x20;
 
 impl OpenMode {
+    /// Whether the handle can back a shared writable mapping.
+    pub(crate) fn can_store(&self) -> bool {
+        self.write && !self.write_only
+    }
+
     pub(crate) fn new(flags: OpenFlags) -> OpenMode {
         let set = |flag: OFlags| flags.0.cast_unsigned() & flag.bits() != 0;
         OpenMode {
@@ -141,6 +147,7 @@ impl OpenMode {
             append: set(OFlags::APPEND),
             truncate: set(OFlags::TRUNC),
             exclusive: set(OFlags::EXCL),
+            direct: set(OFlags::DIRECT),
             executes: flags.0 & FMODE_EXEC != 0,
             // O_SYNC includes the O_DSYNC bit.
             sync: flags.0 & libc::O_DSYNC != 0,

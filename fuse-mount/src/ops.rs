@@ -16,6 +16,7 @@ mod permissions;
 mod read;
 mod revalidate;
 mod set_id;
+mod writeback;
 mod xattrs;
 
 pub(crate) use attrs::Space;

@@ -4,6 +4,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::clean_pages::CleanPages;
 use crate::convert;
 use crate::counters::Counters;
 use crate::deferred::DeferredFlushes;
@@ -51,6 +52,7 @@ pub(crate) struct State {
     pub substitutes: Substitutes,
     pub files: Handles<OpenFile>,
     pub fills: Fills,
+    pub clean_pages: CleanPages,
     pub releasing: Releasing,
     pub deferred: DeferredFlushes,
     pub dirs: Handles<OpenDir>,
@@ -98,6 +100,7 @@ impl State {
             substitutes: Substitutes::default(),
             files: Handles::default(),
             fills: Fills::new(),
+            clean_pages: CleanPages::default(),
             releasing: Releasing::default(),
             deferred: DeferredFlushes::default(),
             dirs: Handles::default(),

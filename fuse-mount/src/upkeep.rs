@@ -1,6 +1,7 @@
 //! Background checks for changes in the kernel's caches that no request reports.
 
 use crate::state::State;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ const PRUNE_BATCH: usize = 1024;
 pub(crate) fn start(state: &Arc<State>) {
     let pruning = prune_unlinked(Arc::downgrade(state));
     state.runtime.spawn(boomfs_io::boxed(pruning));
+    let revalidating = revalidate_writable(Arc::downgrade(state));
+    state.runtime.spawn(boomfs_io::boxed(revalidating));
 }
 
 async fn next_round(state: &Weak<State>) -> Option<Arc<State>> {
@@ -35,6 +38,18 @@ async fn prune_unlinked(state: Weak<State>) {
             {
                 state.client.note_close_of_unlinked(*ino);
             }
+        }
+    }
+}
+
+/// A store to a mapped page sends no request, so an outdated page that has no copy must be dropped before it (S14).
+async fn revalidate_writable(state: Weak<State>) {
+    while let Some(state) = next_round(&state).await {
+        let open = state
+            .files
+            .map(|file| file.opened.can_store().then_some(file.ino));
+        for ino in BTreeSet::from_iter(open.into_iter().flatten()) {
+            state.revalidate_uncopied(ino).await;
         }
     }
 }

@@ -169,6 +169,60 @@ static void permissions(void) {
     retained_access();
 }
 
+enum { LENGTH = 3 * 4096 + 100 };
+/* How the kernel has obtained the pages. */
+enum source { FAULT, EARLIER_READ, EARLIER_WRITE, SOURCES };
+
+static void expect_contents(const char *path, const char *expected) {
+    static char got[LENGTH + 1];
+    int fd = open(path, O_RDONLY);
+    CHECK(fd >= 0 && read(fd, got, sizeof got) == LENGTH && !memcmp(got, expected, LENGTH) && !close(fd));
+}
+
+/* Both mounts change different bytes of the same pages. `step` is the distance between the stores. */
+static void shared_pages(enum source source, int step, int stores_first) {
+    static char expected[LENGTH + 1];
+    snprintf(name, sizeof name, "mapped-%d-%d-%d", source, step, stores_first);
+    memset(expected, '.', LENGTH);
+    put(source == EARLIER_WRITE ? HERE("") : THERE(""), 0, expected);
+    if (source == EARLIER_READ) expect_contents(HERE(""), expected);
+    int fd = open(HERE(""), O_RDWR);
+    char *map = mmap(NULL, LENGTH, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    CHECK(map != MAP_FAILED && !memcmp(map, expected, LENGTH));
+    /* The second round stores the bytes that the pages had at first. */
+    for (int round = 0; round < 3; round++) {
+        for (int part = 0; part < 2; part++)
+            if (part != stores_first)
+                for (int at = 0; at < LENGTH; at += step) map[at] = expected[at] = "a.b"[round];
+            else
+                for (int at = 1 + 4 * round; at < LENGTH; at += 4096) put(THERE(""), at, "X"), expected[at] = 'X';
+        CHECK(!msync(map, LENGTH, MS_SYNC) && !fsync(fd));
+        expect_contents(THERE(""), expected);
+    }
+    CHECK(!munmap(map, LENGTH) && !close(fd));
+}
+
+/* The mount has no copy of the first page, because too many have been read since. */
+static void large_mapping(void) {
+    const size_t length = 80 << 20;
+    strcpy(name, "large");
+    put(THERE(""), 0, "...");
+    CHECK(!truncate(THERE(""), length));
+    int fd = open(HERE(""), O_RDWR);
+    volatile char *map = mmap(NULL, length, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    CHECK(map != MAP_FAILED);
+    for (size_t at = 0; at < length; at += 4096) (void)map[at];
+    put(THERE(""), 2, "X");
+    for (int wait = 0; map[2] != 'X'; wait++) CHECK(wait < 3000 && !usleep(10000));
+    CHECK(!munmap((char *)map, length) && !close(fd));
+}
+
+static void mappings(void) {
+    for (int source = 0; source < SOURCES; source++)
+        for (int first = 0; first < 2; first++) shared_pages(source, 4096, first), shared_pages(source, 2, first);
+    large_mapping();
+}
+
 int main(int count, char **words) {
     CHECK(count == 4);
     roots[0] = words[2], roots[1] = words[3];
@@ -176,5 +230,6 @@ int main(int count, char **words) {
     if (!strcmp(words[1], "unknown"))
         for (int at = 0; at < 16; at++) unknown_call(at / 2, at % 2);
     if (!strcmp(words[1], "permissions")) permissions();
+    if (!strcmp(words[1], "mappings")) mappings();
     return 0;
 }

@@ -59,3 +59,10 @@ fn an_open_is_checked_against_the_current_permissions() -> Result<()> {
     require_fuse!();
     run("permissions")
 }
+
+/// S14.
+#[test]
+fn a_store_to_a_mapping_keeps_the_writes_of_another_mount() -> Result<()> {
+    require_fuse!();
+    run("mappings")
+}

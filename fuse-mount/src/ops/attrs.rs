@@ -58,6 +58,9 @@ impl State {
             Some(update) => update,
             None => self.hide_padding(&attr).await,
         };
+        if resizes {
+            self.clean_pages.zeroed(ino, attr.size..u64::MAX);
+        }
         let shown = self.present(attr, false);
         update.changed(resizes.then_some(shown.size), ticket.thread);
         if restore.is_some() {

@@ -184,11 +184,13 @@ impl State {
         turn: Option<LeasePeriod>,
     ) -> FopenFlags {
         self.inodes.note_privileges(attr);
+        self.track_pages(file, attr);
         let advice = self.inodes.opened(file.ino, Version::of(attr), fresh, turn);
         if !advice.keep_cache {
             self.client.forget_places(file.ino);
         } else if !fresh {
             self.finish_invalidation(file.ino).await;
+            self.clean_pages.confirm(file.ino, attr.contents);
         }
         if advice.forget_attributes {
             let _update = InodeUpdate::begin(&self.inodes, file.ino).await;
@@ -311,14 +313,14 @@ impl State {
 
     /// Opens the handle's writer on first use. That recalls the lease from other mounts, and many files that are opened
     /// for writing are only read.
-    async fn writer<'a>(&self, file: &'a OpenFile) -> Result<&'a FileWriter, Error> {
+    pub(super) async fn writer<'a>(&self, file: &'a OpenFile) -> Result<&'a FileWriter, Error> {
         let open = || async { self.client.open_write(&file.writes_as, file.ino).await };
         file.writer.get_or_try_init(open).await
     }
 
     /// `flags` are the current flags, which `fcntl` may have changed since the open. `from_pages` marks mmap writeback,
     /// which keeps its offset even on an `O_APPEND` handle.
-    pub(crate) async fn write(
+    pub(super) async fn write_range(
         &self,
         file: &OpenFile,
         offset: u64,
@@ -591,6 +593,7 @@ impl State {
         let mut done = Ok(());
         if punches {
             done = writer.punch(offset..end).await;
+            self.clean_pages.zeroed(file.ino, offset..end);
         }
         if !keeps_size && done.is_ok() {
             let resized = |(): &()| self.inodes.kernel_extended(file.ino, end);

@@ -147,6 +147,9 @@ impl State {
         if self.inodes.forget(ino, lookups) {
             self.client.note_close_of_unlinked(ino);
         }
+        if !self.inodes.is_known(ino) {
+            self.clean_pages.forget(ino);
+        }
     }
 
     /// Keeps a file that loses its last name, because a bind mount or an `O_PATH` descriptor can still open it (S17).

@@ -23,6 +23,25 @@ impl State {
         thread: u32,
         is_cached: bool,
     ) -> Result<Bytes, Errno> {
+        let version = self.page_version(file.ino);
+        let data = self
+            .read_range(file, offset, size, thread, is_cached)
+            .await?;
+        if is_cached {
+            let requested = offset..offset + u64::from(size);
+            self.clean_pages.filled(file.ino, requested, &data, version);
+        }
+        Ok(data)
+    }
+
+    async fn read_range(
+        &self,
+        file: &OpenFile,
+        offset: u64,
+        size: u32,
+        thread: u32,
+        is_cached: bool,
+    ) -> Result<Bytes, Errno> {
         let arrived = Instant::now();
         let length = usize::try_from(size).map_err(|_| Errno::EINVAL)?;
         let fail = |error: Error| failed_inode("read", &error);
