@@ -156,27 +156,50 @@ impl Process {
         )
     }
 
-    /// Sends a signal. After SIGSTOP, it waits for the process to stop.
+    /// The ID of the process that does the work: the newest worker of a `boomfs mount`, or else [`Process::pid`].
+    pub fn worker_pid(&self) -> u32 {
+        let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid));
+        let is_worker = |child: &&str| {
+            let words = std::fs::read(format!("/proc/{child}/cmdline")).unwrap_or_default();
+            words
+                .split(|byte| *byte == 0)
+                .any(|word| word == b"--worker")
+        };
+        let children = children.unwrap_or_default();
+        let worker = children.split_whitespace().rfind(is_worker);
+        worker.and_then(|pid| pid.parse().ok()).unwrap_or(self.pid)
+    }
+
+    /// Sends a signal. SIGSTOP and SIGCONT also reach a mount's worker. After SIGSTOP, it waits for the process to stop.
     ///
     /// # Errors
     /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = i32::try_from(self.pid)
+        self.signal_one(self.pid, signal)?;
+        if [Signal::STOP, Signal::CONT].contains(&signal) && self.worker_pid() != self.pid {
+            // The worker may have just died.
+            let _ = self.signal_one(self.worker_pid(), signal);
+        }
+        Ok(())
+    }
+
+    fn signal_one(&self, number: u32, signal: Signal) -> Result<()> {
+        let pid = i32::try_from(number)
             .ok()
             .and_then(Pid::from_raw)
             .context("no such process")?;
         kill_process(pid, signal).with_context(|| format!("cannot signal {}", self.name))?;
         // The other threads go on until the main thread has had a processor, and has taken the signal.
         let sent = Instant::now();
-        while signal == Signal::STOP && self.is_running() && sent.elapsed() < STOP_DELAY {
+        while signal == Signal::STOP && Process::is_running(number) && sent.elapsed() < STOP_DELAY {
             thread::sleep(Duration::from_micros(200));
         }
         Ok(())
     }
 
     /// Whether the main thread has neither stopped nor exited.
-    fn is_running(&self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
+    fn is_running(pid: u32) -> bool {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let state = stat.rsplit_once(") ").map(|(_, state)| state);
         state.is_some_and(|state| state.starts_with(['R', 'S', 'D']))
     }

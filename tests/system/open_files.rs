@@ -57,7 +57,7 @@ fn second_mount(env: &TestEnv) -> Result<Process> {
 }
 
 fn peak_memory_mib(process: &Process) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
+    let status = fs::read_to_string(format!("/proc/{}/status", process.worker_pid()))?;
     let mut words = status
         .split_whitespace()
         .skip_while(|word| *word != "VmHWM:");
