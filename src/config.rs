@@ -94,7 +94,8 @@ impl<'a> Target<'a> {
             "mount" => {
                 let options = matches.get_many("options").unwrap_or_default();
                 let options: Vec<String> = options.cloned().collect();
-                if is_given(matches, "stats") || mountpoint::is_remount(&options) {
+                let is_for_existing = is_given(matches, "stats") || is_given(matches, "restart");
+                if is_for_existing || mountpoint::is_remount(&options) {
                     return None;
                 }
                 Some(first)

@@ -68,7 +68,8 @@ pub fn line(error: &anyhow::Error) -> String {
     text.trim_end().replace('\n', " ")
 }
 
-fn code(error: &anyhow::Error) -> u8 {
+/// The exit code for an error.
+pub fn code(error: &anyhow::Error) -> u8 {
     for cause in error.chain() {
         if cause.is::<Usage>() {
             return USAGE;
@@ -81,6 +82,20 @@ fn code(error: &anyhow::Error) -> u8 {
         }
     }
     FAILED
+}
+
+/// The error of another process, from its exit code and its message.
+pub fn with_code(code: u8, message: String) -> anyhow::Error {
+    match code {
+        USAGE => Usage(message).into(),
+        UNREACHABLE => Unreachable(message).into(),
+        _ => anyhow::Error::msg(message),
+    }
+}
+
+/// Whether the cause is that the cluster did not respond.
+pub fn is_unreachable(error: &anyhow::Error) -> bool {
+    code(error) == UNREACHABLE
 }
 
 /// Reports the errors of independent operations and remembers the highest exit code.

@@ -10,7 +10,7 @@ pub use signals::Signals;
 
 use anyhow::Context;
 use boomfs_client::Caller;
-use rustix::process::{getegid, geteuid, getgroups};
+use rustix::process::{Resource, Rlimit, getegid, geteuid, getgroups, getrlimit, setrlimit};
 
 /// The name of this machine.
 pub fn name() -> String {
@@ -29,4 +29,16 @@ pub fn caller() -> anyhow::Result<Caller> {
             .map(rustix::process::Gid::as_raw)
             .collect(),
     })
+}
+
+/// Raises the soft limit on open files to the hard limit. Servers need more than the usual 1,024 for their connections.
+pub fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    if let Err(why) = setrlimit(Resource::Nofile, raised) {
+        tracing::debug!(?limit, "cannot raise the limit on open files: {why}");
+    }
 }

@@ -6,6 +6,7 @@ use crate::options::parse;
 use crate::{errors, host};
 use boomfs_console::metrics::Source;
 use boomfs_console::{Certificate, Cluster, Config, Server};
+use boomfs_io::address;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +16,7 @@ use std::time::Duration;
 pub const HEADING: &str = "Monitoring";
 
 /// Where and how to serve HTTP.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Clone, Debug)]
 pub struct Endpoint {
     /// Serve Prometheus metrics on host:port; `namenode` and `up` also serve the web console. Port 0 picks a free one.
     /// Addresses other than loopback use TLS
@@ -55,6 +56,13 @@ impl Endpoint {
     /// The value of `--http`.
     pub fn address(&self) -> Option<&str> {
         self.http.as_deref()
+    }
+
+    /// Replaces the port of `--http`.
+    pub fn set_port(&mut self, port: &str) {
+        if let Some(listen) = &mut self.http {
+            *listen = address::join(address::split(listen).0, port);
+        }
     }
 
     /// The options that name files, for another process.

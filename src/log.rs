@@ -1,9 +1,11 @@
-//! Everything that is written to stderr.
+//! Everything that is written to stderr, or to the system log in its place.
 //!
 //! **Invariant:** a message that cannot be written is dropped. It never ends the process, as `eprintln!` would, and
 //! a reader that has stalled never blocks a server.
 
 use std::io::{self, Write};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
@@ -16,6 +18,8 @@ const FLUSH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The queue of the writer thread, in servers.
 static QUEUE: OnceLock<mpsc::SyncSender<Item>> = OnceLock::new();
+/// What precedes each message in the system log, if that is used.
+static SYSTEM_LOG_TAG: OnceLock<String> = OnceLock::new();
 /// Messages dropped since the last report.
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
@@ -43,7 +47,13 @@ pub fn queue_line(text: String) {
     submit((text + "\n").as_bytes());
 }
 
-/// Starts the log on stderr.
+/// Sends all messages to the system log, as being about `subject`. Must precede [`start`].
+pub fn use_system_log(subject: &Path) {
+    let pid = std::process::id();
+    SYSTEM_LOG_TAG.get_or_init(|| format!("boomfs[{pid}]: {}", subject.display()));
+}
+
+/// Starts the log.
 pub fn start(verbose: u8) {
     let level = match verbose {
         0 => "warn",
@@ -60,12 +70,15 @@ pub fn start(verbose: u8) {
         }
         _ => EnvFilter::new(level),
     };
-    tracing_subscriber::fmt()
+    let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_target(verbose > 0)
         .log_internal_errors(false)
-        .with_writer(|| Stderr)
-        .init();
+        .with_writer(|| Stderr);
+    match SYSTEM_LOG_TAG.get() {
+        Some(_) => log.without_time().init(),
+        None => log.init(),
+    }
 }
 
 /// Moves writing to a separate thread. For servers: other commands wait for a slow reader, such as a pager.
@@ -107,19 +120,45 @@ fn submit(bytes: &[u8]) {
 
 fn write(bytes: &[u8]) {
     let mut stderr = io::stderr().lock();
+    let mut emit = |bytes: &[u8]| match SYSTEM_LOG_TAG.get() {
+        Some(tag) => send_to_system_log(&system_log_record(tag, bytes)),
+        None => stderr.write_all(bytes),
+    };
     let dropped = DROPPED.load(Ordering::Relaxed);
     if dropped > 0 {
         // The leading newline ends a message that was written in part.
         let report = format!(
             "\nboomfs: {dropped} log messages were dropped because the log was not writable\n"
         );
-        if stderr.write_all(report.as_bytes()).is_ok() {
+        if emit(report.as_bytes()).is_ok() {
             DROPPED.fetch_sub(dropped, Ordering::Relaxed);
         }
     }
-    if stderr.write_all(bytes).is_err() {
+    if emit(bytes).is_err() {
         DROPPED.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// Formats a message as syslog(3) does, for the facility `daemon`. The receiver adds the time.
+fn system_log_record(tag: &str, message: &[u8]) -> String {
+    const DAEMON: u8 = 3 << 3;
+    let message = String::from_utf8_lossy(message);
+    let message = message.trim();
+    let (severity, text) = match message.split_once(' ') {
+        Some(("ERROR" | "boomfs:", text)) => (3, text),
+        Some(("WARN", text)) => (4, text),
+        Some(("INFO", text)) => (6, text),
+        Some(("DEBUG" | "TRACE", text)) => (7, text),
+        _ => (5, message),
+    };
+    format!("<{}>{tag}: {text}", DAEMON | severity)
+}
+
+/// Each message has its own socket, so a restart of the receiver needs no handling.
+fn send_to_system_log(record: &str) -> io::Result<()> {
+    let socket = UnixDatagram::unbound()?;
+    socket.set_write_timeout(Some(FLUSH_DEADLINE))?;
+    socket.send_to(record.as_bytes(), "/dev/log").map(drop)
 }
 
 /// The writer for `tracing`, which passes one whole message per call.

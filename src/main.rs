@@ -26,7 +26,6 @@ mod recovery;
 
 use clap::FromArgMatches;
 use cli::{Cli, Command, help, mount_helper};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -35,6 +34,11 @@ fn main() -> ExitCode {
         Ok(None) => return ExitCode::SUCCESS,
         Err(error) => return errors::report(&error),
     };
+    if let Command::Mount(args) = &cli.command
+        && let Some(subject) = args.system_log_subject()
+    {
+        log::use_system_log(subject);
+    }
     log::start(cli.verbose);
     errors::report_panics();
     let result = run(cli.command, cli.verbose);
@@ -65,10 +69,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
         }
         Command::Manpages { dir } => return commands::manpages::run(help::command(), &dir),
         Command::Umount(args) => return commands::umount::run(&args),
-        Command::Mount(args) if args.is_remount() => return commands::mount::remount(&args),
-        Command::Mount(args) if args.background => {
-            return commands::mount::background(&args, verbose);
-        }
+        Command::Mount(args) => return commands::mount::run(&args, verbose),
         _ => {}
     }
     if matches!(
@@ -76,14 +77,13 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
         Command::Up(_)
             | Command::Namenode(_)
             | Command::Datanode(_)
-            | Command::Mount(_)
             | Command::Gateway(_)
             | Command::Observer(_)
     ) {
         memory::defer_huge_pages(memory::LARGE_BYTES);
         log::write_in_background();
     }
-    raise_open_files();
+    host::raise_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -98,8 +98,6 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Hdfs(args) => commands::hdfs::run(args).await,
             Command::Account(args) => commands::account::run(args).await,
             Command::Bench(args) => commands::bench::run(args).await,
-            Command::Mount(args) if args.asks_for_stats() => args.show_stats().await,
-            Command::Mount(args) => commands::mount::run(args).await,
             Command::Fs(args) => commands::fs::run(args).await,
             Command::Query(args) => commands::query::run(args).await,
             Command::View(args) => commands::view::run(args).await,
@@ -122,6 +120,7 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
             Command::Drill(args) => commands::drill::run(args).await,
             Command::Check(_)
             | Command::Olg(_)
+            | Command::Mount(_)
             | Command::Umount(_)
             | Command::Completions { .. }
             | Command::Manpages { .. } => Ok(()),
@@ -130,16 +129,4 @@ fn run(command: Command, verbose: u8) -> anyhow::Result<()> {
     // A thread blocked on a file or terminal must not delay the exit.
     runtime.shutdown_background();
     result
-}
-
-/// Raises the soft limit on open files to the hard limit. Servers need more than the usual 1,024 for their connections.
-fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    if let Err(why) = setrlimit(Resource::Nofile, raised) {
-        tracing::debug!(?limit, "cannot raise the limit on open files: {why}");
-    }
 }

@@ -105,7 +105,9 @@ async fn up(directory: &Path, mountpoint: &Path) -> Result<(Server, Vec<DataNode
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let mount = Mount::new(client.clone(), mountpoint, Options::default()).context("mounting")?;
+    let mount = Mount::new(client.clone(), mountpoint, Options::default())
+        .await
+        .context("mounting")?;
     Ok((server, nodes, client, mount))
 }
 

@@ -114,6 +114,14 @@ pub enum Error {
         /// The underlying error.
         why: io::Error,
     },
+    /// The mount table could not be read for a restart.
+    #[error("cannot restart the mount at {}: {why}", .path.display())]
+    Restart {
+        /// The mount point.
+        path: PathBuf,
+        /// The underlying error.
+        why: io::Error,
+    },
     /// The mount is detached but its last requests did not end in time.
     #[error("unmounted {}, but {left} requests were still running after {seconds} s; their writes may be lost", .path.display())]
     Unfinished {

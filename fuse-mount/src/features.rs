@@ -29,7 +29,10 @@ const INIT_FLAGS: [InitFlags; 12] = [
     InitFlags::FUSE_HANDLE_KILLPRIV_V2,
 ];
 
-pub(crate) fn request(config: &mut KernelConfig) {
+pub(crate) fn request(config: &mut KernelConfig, wants_syncfs: bool) {
+    if wants_syncfs {
+        let _ = config.add_capabilities(InitFlags::FUSE_HAS_SYNCFS);
+    }
     for flag in INIT_FLAGS {
         // All of these are optional on older kernels.
         let _ = config.add_capabilities(flag);

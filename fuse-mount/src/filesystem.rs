@@ -47,6 +47,8 @@ fn reply_entry(reply: ReplyEntry, state: &State, ttl: Duration, attr: &FileAttr)
 
 pub(crate) struct FuseHandler {
     pub state: Arc<State>,
+    pub gate: Arc<crate::gate::Gate>,
+    pub wants_syncfs: bool,
 }
 
 impl FuseHandler {
@@ -60,6 +62,7 @@ impl FuseHandler {
             drop(serving);
         });
         eager::spawn(&self.state.runtime, work);
+        self.gate.pass();
     }
 
     fn begin(&self, call: Call, request: &Request, inode: INodeNo) -> Ticket {
@@ -131,7 +134,7 @@ fn ino(number: INodeNo) -> Ino {
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        crate::features::request(config);
+        crate::features::request(config, self.wants_syncfs);
         Ok(())
     }
 

@@ -1,6 +1,5 @@
 //! The filesystem-independent options of mount(8), and those that change the guarantees of a mount.
 
-use fuser::MountOption;
 use rustix::mount::MountFlags;
 use std::time::Duration;
 
@@ -37,8 +36,8 @@ pub struct Flags {
     /// Request delegations of existing directories too.
     pub(crate) delegates_all: bool,
     is_hard: bool,
-    /// Mount in such a way that the kernel forwards syncfs(2).
-    pub(crate) syncfs: bool,
+    /// Whether the kernel must or must not forward syncfs(2). `None`: where it can.
+    pub(crate) syncfs: Option<bool>,
 }
 
 impl Default for Flags {
@@ -55,7 +54,7 @@ impl Flags {
             labels: Vec::new(),
             delegates_all: false,
             is_hard: false,
-            syncfs: false,
+            syncfs: None,
         }
     }
 
@@ -69,8 +68,8 @@ impl Flags {
             self.is_hard = option == "hard";
             return true;
         }
-        if option == "syncfs" {
-            self.syncfs = true;
+        if let "syncfs" | "nosyncfs" = option {
+            self.syncfs = Some(option == "syncfs");
             return true;
         }
         if LABELS.iter().any(|label| option.starts_with(label)) {
@@ -116,7 +115,7 @@ impl Flags {
 
     /// Options for `fusermount3` beyond those of [`crate::Options`]. The time flags are left out: the kernel does not
     /// need them, and older versions refuse some of them.
-    pub(crate) fn for_fusermount(&self) -> impl Iterator<Item = MountOption> {
+    pub(crate) fn for_fusermount(&self) -> impl Iterator<Item = String> {
         let wanted = self.set & (MountFlags::DIRSYNC | MountFlags::NOSYMFOLLOW);
         let names = NAMES
             .iter()
@@ -124,7 +123,6 @@ impl Flags {
         names
             .map(|(on, _, _)| (*on).to_owned())
             .chain(self.labels.clone())
-            .map(MountOption::CUSTOM)
     }
 }
 

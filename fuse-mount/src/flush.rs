@@ -1,6 +1,7 @@
 //! Waiting, from another process, until a mount has stored the files that were closed.
 //!
-//! The kernel forwards syncfs(2) and umount(2) only to FUSE filesystems on block devices, so unmounting has to ask.
+//! The kernel forwards syncfs(2) and umount(2) only to some FUSE filesystems, and umount(2) reports no error, so
+//! unmounting has to ask.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount belongs to the real kernel"

@@ -6,14 +6,23 @@
 //!
 //! **Invariant:** this crate makes no namespace decisions and holds no unwritten data. It tracks the kernel's inode
 //! references, open handles, cached names, file versions and clean pages, and briefly keeps directory pages.
+//! Under `boomfs mount`, a supervisor mounts and keeps the `Connection`, and each of its workers serves it in turn
+//! through `Mount::inherit`.
+//!
+//! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks the kernel's inode
+//! references, open handles, cached names and file versions, and briefly keeps directory pages.
 //!
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 
+mod abi;
 mod acl;
+mod attach;
 mod caller;
 mod clean_pages;
+mod connection;
 mod convert;
 mod counters;
+mod culprit;
 mod deferred;
 mod dentries;
 mod dirs;
@@ -24,6 +33,8 @@ mod filesystem;
 mod fills;
 mod flags;
 mod flush;
+mod fusermount;
+mod gate;
 mod handles;
 mod hash;
 mod inode_update;
@@ -38,6 +49,7 @@ mod mountinfo;
 mod notify;
 mod open_reads;
 mod ops;
+mod options;
 mod overtaking_reads;
 mod pending;
 mod prefetch;
@@ -50,17 +62,24 @@ mod state;
 mod stats;
 mod substitutes;
 mod syncfs;
+mod takeover;
+mod unmount;
 mod unreleased;
 mod upkeep;
 mod watchdog;
 
 #[doc(hidden)]
 pub use self::{
+    connection::{Connection, Terms},
     counters::{Call, Monitor, RequestStats, RequestStats as Served},
+    culprit::current_request,
     error::Error,
     flags::Flags,
     flush::return_delegations,
-    mount::{Mount, Options, remount, remount_flags, unmount, unmount_force, unmount_lazy},
+    mount::{Mount, Prepared},
+    options::Options,
     preflight::check as check_mountpoint,
     stats::{Stats, stats},
+    takeover::{Inheritance, Slot, check_terms},
+    unmount::{identify, remount, remount_flags, unmount, unmount_force, unmount_lazy},
 };

@@ -1,31 +1,30 @@
-//! Mounting and unmounting.
+//! Serves a FUSE connection, from its handshake until its files are closed.
 #![allow(
     clippy::disallowed_methods,
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::Error;
+use crate::attach::{self, Placement, refused};
 use crate::filesystem::FuseHandler;
-use crate::flags::{self, Flags};
-use crate::preflight::{self, BLOCK_FSTYPE, FSTYPE, detach, is_root};
+use crate::flags::Flags;
+use crate::gate::Gate;
+use crate::options::{Options, mount_flags};
 use crate::state::State;
-use crate::syncfs::{self, LoopDevice};
+use crate::takeover::Inheritance;
+use crate::unmount::leave;
 use crate::watchdog::Watchdog;
-use crate::{flush, mountinfo};
+use crate::{Error, flush, preflight, syncfs};
 use boomfs_client::Client;
 use boomfs_io::watch;
-use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
-use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags};
-use std::ffi::CString;
+use fuser::{BackgroundSession, Config, Session, SessionACL};
+use rustix::mount::MountFlags;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::time::timeout;
 
 /// How long an unmount waits without any file being flushed.
 const UNMOUNT_DEADLINE: Duration = Duration::from_secs(40);
@@ -33,81 +32,141 @@ const UNMOUNT_DEADLINE: Duration = Duration::from_secs(40);
 const DRAIN_DEADLINE: Duration = Duration::from_secs(20);
 /// How long an unmount waits for the end of the session before it closes files that programs still use.
 const SESSION_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a handover waits for the cluster while the mount still serves, or for requests that cannot be resent.
+const HANDOVER_DEADLINE: Duration = Duration::from_secs(5);
+/// How long each of its other steps may delay new requests.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Mount options.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Number of threads that read requests from the kernel; at least 1.
-    pub n_threads: usize,
-    /// Source shown by `mount` and `df`.
-    pub fs_name: String,
-    /// Mount read-only.
-    pub read_only: bool,
-    /// Let other users access the mount, subject to the kernel's permission checks. On by default where permitted: for
-    /// root, or if `/etc/fuse.conf` contains `user_allow_other`.
-    pub allow_other: bool,
-    /// Allow access to device nodes.
-    pub dev: bool,
-    /// Honor setuid and setgid bits.
-    pub suid: bool,
-    /// Allow execution of files.
-    pub exec: bool,
-    /// Make every write durable on all replicas before it returns.
-    pub sync: bool,
-    /// How long the kernel may cache directory entries and attributes.
-    pub attr_timeout: Duration,
-    /// Kernel readahead in KiB; 0 keeps the default. Takes effect only for root.
-    pub readahead_kb: u32,
-    /// The runtime that serves requests; `None`: the current one.
-    pub runtime: Option<Handle>,
+/// Who keeps the FUSE connection.
+enum Keeper {
+    ThisProcess,
+    Supervisor { can_resend: bool },
 }
 
-impl Default for Options {
-    fn default() -> Self {
-        Options {
-            n_threads: std::thread::available_parallelism().map_or(2, |n| n.get().clamp(2, 8)),
-            fs_name: "boomfs".into(),
-            read_only: false,
-            allow_other: preflight::may_allow_other(),
-            dev: false,
-            suid: false,
-            exec: true,
-            sync: false,
-            attr_timeout: Duration::from_secs(1),
-            readahead_kb: 4096,
-            runtime: None,
-        }
-    }
-}
-
-impl Options {
-    /// Updates the fields that `flags` names.
-    pub fn apply(&mut self, flags: &Flags) {
-        let flags = flags.apply(mount_flags(self));
-        self.dev = !flags.contains(MountFlags::NODEV);
-        self.suid = !flags.contains(MountFlags::NOSUID);
-        self.exec = !flags.contains(MountFlags::NOEXEC);
-        self.read_only = flags.contains(MountFlags::RDONLY);
-        self.sync = flags.contains(MountFlags::SYNCHRONOUS);
-    }
-}
-
-/// A mounted filesystem. Dropping it unmounts.
+/// A mounted filesystem. Dropping it unmounts, unless a supervisor keeps the connection.
 pub struct Mount {
     state: Arc<State>,
+    gate: Arc<Gate>,
+    n_threads: usize,
     path: PathBuf,
-    /// `major:minor`, which distinguishes this mount from others at the same path.
-    device: Option<String>,
-    ended: watch::Receiver<bool>,
+    placement: Placement,
+    keeper: Keeper,
+    phase: watch::Receiver<Phase>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Serving,
+    /// The session has ended, and its files are being closed.
+    Closing,
+    Closed,
+}
+
+/// A mount that has not read any request yet.
+pub struct Prepared {
+    mount: Mount,
+    session: Session<FuseHandler>,
+    phase: watch::Sender<Phase>,
 }
 
 impl Mount {
     /// Checks the mount point, mounts, and starts serving requests.
     ///
     /// # Errors
-    /// Those of [`crate::check_mountpoint`], [`Error::Refused`] and [`Error::NoRuntime`].
-    pub fn new(client: Client, mountpoint: &Path, options: Options) -> Result<Mount, Error> {
-        Mount::with_flags(client, mountpoint, options, &Flags::default())
+    /// Those of [`crate::check_mountpoint`], [`Error::Dead`], [`Error::Refused`] and [`Error::NoRuntime`].
+    pub async fn new(client: Client, mountpoint: &Path, options: Options) -> Result<Mount, Error> {
+        Mount::with_flags(client, mountpoint, options, &Flags::default()).await
+    }
+
+    /// As [`Mount::new`], with generic mount options, which override `options`.
+    ///
+    /// # Errors
+    /// As [`Mount::new`].
+    pub async fn with_flags(
+        client: Client,
+        mountpoint: &Path,
+        mut options: Options,
+        flags: &Flags,
+    ) -> Result<Mount, Error> {
+        options.apply(flags);
+        let path = preflight::check(mountpoint)?;
+        let handler = handler(client, &path, &options, flags)?;
+        let (device, placement) = attach::attach(&path, &options, flags)?;
+        let (mount, phase) = Mount::of(&handler, &path, &options, placement, Keeper::ThisProcess);
+        let config = session_config(&options);
+        let session = Session::from_fd(handler, device.into(), config.acl, config);
+        let session = session.map_err(|why| refused(&path, why))?;
+        attach::raise_readahead(&mount.placement, options.readahead_kb);
+        let mount = Prepared::new(mount, session, phase, None).await?.serve()?;
+        if let Err(error) = mount.verify(flags).await {
+            let _ = mount.unmount().await;
+            return Err(error);
+        }
+        Ok(mount)
+    }
+
+    /// Prepares to serve a supervisor's connection, and returns the reply to its INIT request. `supervisor` is the same
+    /// for all workers of one supervisor, and unique otherwise.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], [`Error::NoRuntime`].
+    pub async fn inherit(
+        client: Client,
+        path: &Path,
+        mut options: Options,
+        flags: &Flags,
+        inheritance: Inheritance,
+        supervisor: &str,
+    ) -> Result<(Prepared, Vec<u8>), Error> {
+        options.apply(flags);
+        let handler = handler(client, path, &options, flags)?;
+        let terms = &inheritance.terms;
+        let lineage = Lineage {
+            supervisor,
+            is_takeover: terms.reply.is_some(),
+        };
+        let keeper = Keeper::Supervisor {
+            can_resend: terms.can_resend(),
+        };
+        let (mount, phase) = Mount::of(&handler, path, &options, terms.placement.clone(), keeper);
+        let started = inheritance.session(handler, session_config(&options), flags);
+        let (session, reply) = started.map_err(|why| refused(path, why))?;
+        let prepared = Prepared::new(mount, session, phase, Some(lineage)).await?;
+        Ok((prepared, reply.0))
+    }
+
+    fn of(
+        handler: &FuseHandler,
+        path: &Path,
+        options: &Options,
+        placement: Placement,
+        keeper: Keeper,
+    ) -> (Mount, watch::Sender<Phase>) {
+        let (sender, phase) = watch::channel(Phase::Serving);
+        let mount = Mount {
+            state: handler.state.clone(),
+            gate: handler.gate.clone(),
+            n_threads: options.n_threads.max(1),
+            path: path.to_path_buf(),
+            placement,
+            keeper,
+            phase,
+        };
+        (mount, sender)
+    }
+
+    /// With the option `syncfs`, checks that the kernel forwards the call.
+    ///
+    /// # Errors
+    /// [`Error::Refused`].
+    pub async fn verify(&self, flags: &Flags) -> Result<(), Error> {
+        if flags.syncfs != Some(true) {
+            return Ok(());
+        }
+        let (path, state) = (self.path.clone(), self.state.clone());
+        let was_received = move || state.receives_syncfs.load(Ordering::Relaxed);
+        let verified = blocking(move || syncfs::verify(&path, was_received)).await;
+        verified.map_err(|why| refused(&self.path, why))
     }
 
     /// A handle to the request counters.
@@ -115,88 +174,23 @@ impl Mount {
         crate::Monitor(self.state.running.clone())
     }
 
-    /// As [`Mount::new`], with generic mount options, which override `options`.
-    ///
-    /// # Errors
-    /// As [`Mount::new`].
-    pub fn with_flags(
-        client: Client,
-        mountpoint: &Path,
-        mut options: Options,
-        flags: &Flags,
-    ) -> Result<Mount, Error> {
-        options.apply(flags);
-        let runtime = match &options.runtime {
-            Some(runtime) => runtime.clone(),
-            None => {
-                Handle::try_current().map_err(|_| Error::NoRuntime(mountpoint.to_path_buf()))?
-            }
-        };
-        let path = preflight::check(mountpoint)?;
-        let synchronous = MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC;
-        let is_synchronous = flags.apply(mount_flags(&options)).intersects(synchronous);
-        if !is_synchronous {
-            client.borrow_directories();
-        }
-        if flags.delegates_all && (is_synchronous || !client.delegate_all()) {
-            tracing::warn!(
-                "delegate=all has no effect together with sync or dirsync, or with a user or guest certificate"
-            );
-        }
-        let mut state = State::new(client, runtime, options.attr_timeout, options.sync);
-        state.delegates_all = flags.delegates_all;
-        state.sets_atime = flags.sets_atime();
-        let inodes = state.inodes.clone();
-        let is_mapped =
-            move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
-        state.client.see_mappings(Box::new(is_mapped));
-        let state = Arc::new(state);
-        crate::mapped_pages::write_before_snapshots(&state);
-        crate::open_reads::report_hourly(&state);
-        let kernel = FuseHandler {
-            state: state.clone(),
-        };
-        let session = attach(kernel, &path, &options, flags).map_err(|why| refused(&path, why))?;
-        let entry = mountinfo::mounted_at(&path).ok().flatten();
-        let device = entry.map(|entry| entry.device);
-        if let Some(device) = &device {
-            let suffix = if flags.syncfs { "-fuseblk" } else { "" };
-            raise_readahead(&format!("{device}{suffix}"), options.readahead_kb);
-        }
-        let (sender, ended) = watch::channel(false);
-        let mount = Mount {
-            state,
-            path,
-            device,
-            ended,
-        };
-        let started = mount
-            .state
-            .notify
-            .connect(session.notifier())
-            .and_then(|()| mount.watch_end(session, sender));
-        started.map_err(|why| refused(&mount.path, why))?;
-        if flags.syncfs {
-            let was_received = || mount.state.receives_syncfs.load(Ordering::Relaxed);
-            if let Err(why) =
-                tokio::task::block_in_place(|| syncfs::verify(&mount.path, was_received))
-            {
-                let _ = detach(&mount.path, UnmountFlags::DETACH);
-                return Err(refused(&mount.path, why));
-            }
-        }
-        Ok(mount)
-    }
-
     /// The canonical path of the mount point.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Waits until any process has unmounted the filesystem and all its files are closed.
-    pub async fn wait(&self) {
+    async fn reach(&self, wanted: Phase) {
         // An error means that the runtime has shut down, which also ends the session.
-        let _ = self.ended.clone().wait_for(|ended| *ended).await;
+        let _ = self.phase.clone().wait_for(|phase| *phase >= wanted).await;
+    }
+
+    /// Waits until any process has unmounted the filesystem and all its files are closed.
+    ///
+    /// # Errors
+    /// [`Error::Unfinished`] if flushing stops making progress.
+    pub async fn wait(&self) -> Result<(), Error> {
+        self.reach(Phase::Closing).await;
+        self.while_flushing(self.reach(Phase::Closed)).await
     }
 
     /// Unmounts and waits for all writes to be flushed. A busy mount is detached lazily, and its open files are flushed
@@ -206,55 +200,107 @@ impl Mount {
     /// [`Error::Unmount`], or [`Error::Unfinished`] if flushing stops making progress.
     pub async fn unmount(self) -> Result<(), Error> {
         self.state.client.stop_closing_behind();
-        let (path, device) = (self.path.clone(), self.device.clone());
-        // The unmount blocks on writeback of mapped pages, which the runtime must stay free to serve.
-        let outcome = tokio::task::spawn_blocking(move || leave(&path, device.as_deref())).await;
-        outcome
-            .unwrap_or_else(|why| Err(io::Error::other(why)))
-            .map_err(|why| Error::Unmount {
-                path: self.path.clone(),
-                why,
-            })?;
+        // The unmount blocks on writeback and on a sync, which the runtime must stay free to serve.
+        let left = self.while_flushing(blocking(self.leaving())).await?;
+        left.map_err(|why| Error::Unmount {
+            path: self.path.clone(),
+            why,
+        })?;
         // Open files and bind mounts in containers keep the session alive. The latter do not cause EBUSY.
-        if tokio::time::timeout(SESSION_DEADLINE, self.wait())
+        if timeout(SESSION_DEADLINE, self.reach(Phase::Closing))
             .await
             .is_ok()
         {
-            return Ok(());
+            return self.wait().await;
         }
-        if !self.state.has_ended() {
-            tracing::warn!(path = %self.path.display(), "unmounted while in use; closing the open files");
-        }
-        let mut closing = std::pin::pin!(close_all(&self.state));
+        tracing::warn!(path = %self.path.display(), "unmounted while in use; closing the open files");
+        self.while_flushing(close_all(&self.state)).await
+    }
+
+    fn leaving(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
+        let (path, placement) = (self.path.clone(), self.placement.clone());
+        let has_ended = self.state.has_ended();
+        move || leave(&path, &placement, has_ended)
+    }
+
+    /// Waits for `work` as long as files keep being flushed.
+    async fn while_flushing<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let mut work = std::pin::pin!(work);
+        let progress = || {
+            (
+                self.state.flushed(),
+                self.state.client.traffic().written_bytes,
+            )
+        };
         loop {
-            let before = self.state.flushed();
-            if tokio::time::timeout(UNMOUNT_DEADLINE, closing.as_mut())
-                .await
-                .is_ok()
-            {
-                return Ok(());
+            let before = progress();
+            if let Ok(value) = timeout(UNMOUNT_DEADLINE, work.as_mut()).await {
+                return Ok(value);
             }
-            if self.state.flushed() == before {
-                break;
+            if progress() == before {
+                return Err(Error::Unfinished {
+                    path: self.path.clone(),
+                    left: self.state.running.count(),
+                    seconds: UNMOUNT_DEADLINE.as_secs(),
+                });
             }
         }
-        let left = self.state.running.count();
-        Err(Error::Unfinished {
-            path: self.path.clone(),
-            left,
-            seconds: UNMOUNT_DEADLINE.as_secs(),
-        })
+    }
+
+    /// Stores what the cluster takes promptly, stops reading requests, and answers the running ones. The process can then
+    /// exit, and leave the connection to a successor.
+    ///
+    /// # Errors
+    /// A request is still running and the kernel cannot repeat it. The mount then serves again.
+    pub async fn hand_over(&self) -> io::Result<()> {
+        let can_resend = matches!(self.keeper, Keeper::Supervisor { can_resend: true });
+        self.store(HANDOVER_DEADLINE).await;
+        let limit = if can_resend {
+            HANDOVER_PAUSE
+        } else {
+            HANDOVER_DEADLINE
+        };
+        if timeout(limit, self.quiesce()).await.is_err() && !can_resend {
+            self.gate.set_closed(false);
+            return Err(io::Error::other(
+                "a call is still waiting, for example for a lock, and a kernel before Linux 6.9 cannot repeat it; try again later",
+            ));
+        }
+        self.store(HANDOVER_PAUSE).await;
+        Ok(())
+    }
+
+    async fn store(&self, limit: Duration) {
+        let state = self.state.clone();
+        // A task, because an operation must not be cancelled halfway.
+        let storing = boomfs_io::boxed(async move { state.syncfs().await });
+        let _ = timeout(limit, self.state.runtime.spawn(storing)).await;
+    }
+
+    async fn quiesce(&self) {
+        self.gate.set_closed(true);
+        // A thread that waits in the kernel reaches the gate only with a request.
+        for _ in 0..self.n_threads {
+            let path = self.path.clone();
+            tokio::task::spawn_blocking(move || flush::return_delegations(&path));
+        }
+        while self.gate.waiting() < self.n_threads {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        self.state.running.wait_idle().await;
     }
 
     /// Starts a thread that closes the remaining files when the session ends. The kernel discards pending RELEASE
     /// requests at that point.
-    fn watch_end(&self, session: BackgroundSession, sender: watch::Sender<bool>) -> io::Result<()> {
-        let state = self.state.clone();
-        let (path, device) = (self.path.clone(), self.device.clone());
+    fn watch_end(&self, session: BackgroundSession, phase: watch::Sender<Phase>) -> io::Result<()> {
+        let (state, path) = (self.state.clone(), self.path.clone());
+        let placement = self.placement.clone();
+        let needs_watchdog = matches!(self.keeper, Keeper::ThisProcess);
         std::thread::Builder::new()
             .name("boomfs-mount".into())
             .spawn(move || {
-                let watchdog = device.as_deref().map(Watchdog::start);
+                let device = placement.device.as_deref().filter(|_| needs_watchdog);
+                let watchdog = device.map(Watchdog::start);
                 if let Some(Err(error)) = &watchdog {
                     tracing::debug!(%error, "cannot start the watchdog");
                 }
@@ -263,10 +309,12 @@ impl Mount {
                 }
                 drop(watchdog);
                 state.end();
+                crate::unmount::remove_uncovered(&path, &placement);
+                phase.set(Phase::Closing);
                 let runtime = state.runtime.clone();
                 runtime.spawn(boomfs_io::boxed(async move {
                     close_all(&state).await;
-                    sender.set(true);
+                    phase.set(Phase::Closed);
                 }));
             })?;
         Ok(())
@@ -275,12 +323,12 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        if self.ended.get() {
+        if self.state.has_ended() || !matches!(self.keeper, Keeper::ThisProcess) {
             return;
         }
-        let (path, device) = (self.path.clone(), self.device.clone());
+        let (path, leaving) = (self.path.clone(), self.leaving());
         let leave = move || {
-            if let Err(error) = leave(&path, device.as_deref()) {
+            if let Err(error) = leaving() {
                 tracing::warn!(path = %path.display(), %error, "cannot unmount");
             }
         };
@@ -294,10 +342,115 @@ impl Drop for Mount {
     }
 }
 
+/// A worker's place among those of its supervisor.
+#[derive(Clone, Copy)]
+struct Lineage<'a> {
+    /// The same for all workers of one supervisor, and unique otherwise.
+    supervisor: &'a str,
+    /// An earlier worker has served this connection.
+    is_takeover: bool,
+}
+
+impl Prepared {
+    /// The last step before requests are read. A mount without a supervisor has no `lineage`.
+    async fn new(
+        mount: Mount,
+        session: Session<FuseHandler>,
+        phase: watch::Sender<Phase>,
+        lineage: Option<Lineage<'_>>,
+    ) -> Result<Prepared, Error> {
+        let connected = mount.state.notify.connect(session.notifier());
+        connected.map_err(|why| refused(&mount.path, why))?;
+        if let Some(Lineage {
+            supervisor,
+            is_takeover,
+        }) = lineage
+        {
+            tracing::debug!(supervisor, is_takeover, "starting the FUSE session");
+        }
+        Ok(Prepared {
+            mount,
+            session,
+            phase,
+        })
+    }
+
+    /// Starts reading requests.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if a thread cannot be started.
+    pub fn serve(self) -> Result<Mount, Error> {
+        let Prepared {
+            mount,
+            session,
+            phase,
+        } = self;
+        let started = session
+            .spawn()
+            .and_then(|session| mount.watch_end(session, phase));
+        started.map_err(|why| refused(&mount.path, why))?;
+        Ok(mount)
+    }
+}
+
+fn handler(
+    client: Client,
+    path: &Path,
+    options: &Options,
+    flags: &Flags,
+) -> Result<FuseHandler, Error> {
+    let runtime = match &options.runtime {
+        Some(runtime) => runtime.clone(),
+        None => Handle::try_current().map_err(|_| Error::NoRuntime(path.to_path_buf()))?,
+    };
+    let synchronous = MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC;
+    let is_synchronous = flags.apply(mount_flags(options)).intersects(synchronous);
+    if !is_synchronous {
+        client.borrow_directories();
+    }
+    if flags.delegates_all && (is_synchronous || !client.delegate_all()) {
+        tracing::warn!(
+            "delegate=all has no effect together with sync or dirsync, or with a user or guest certificate"
+        );
+    }
+    let mut state = State::new(client, runtime, options.attr_timeout, options.sync);
+    state.delegates_all = flags.delegates_all;
+    state.sets_atime = flags.sets_atime();
+    let inodes = state.inodes.clone();
+    let is_mapped =
+        move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
+    state.client.see_mappings(Box::new(is_mapped));
+    let state = Arc::new(state);
+    crate::mapped_pages::write_before_snapshots(&state);
+    crate::open_reads::report_hourly(&state);
+    Ok(FuseHandler {
+        state,
+        gate: Arc::default(),
+        wants_syncfs: flags.syncfs != Some(false),
+    })
+}
+
+fn session_config(options: &Options) -> Config {
+    let mut config = Config::default();
+    config.n_threads = Some(options.n_threads.max(1));
+    config.clone_fd = true;
+    config.acl = if options.allow_other {
+        SessionACL::All
+    } else {
+        SessionACL::Owner
+    };
+    config
+}
+
+async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    let outcome = tokio::task::spawn_blocking(work).await;
+    outcome.unwrap_or_else(|why| Err(io::Error::other(why)))
+}
+
 /// Closes all handles, or waits for a concurrent call to do so.
 async fn close_all(state: &Arc<State>) {
     let _closing = state.closing.lock().await;
-    if tokio::time::timeout(DRAIN_DEADLINE, state.running.wait_idle())
+    if timeout(DRAIN_DEADLINE, state.running.wait_idle())
         .await
         .is_err()
     {
@@ -309,325 +462,4 @@ async fn close_all(state: &Arc<State>) {
     state.release_all().await;
     state.dirs.drain();
     state.client.wait_closed().await;
-}
-
-/// Mounts the filesystem. Root calls mount(2) directly, so that fuser does not unmount the path again when the session
-/// ends, by which time it may hold another filesystem. Other users go through `fusermount3`.
-fn attach(
-    kernel: FuseHandler,
-    path: &Path,
-    options: &Options,
-    flags: &Flags,
-) -> io::Result<BackgroundSession> {
-    let mut config = Config::default();
-    config.n_threads = Some(options.n_threads.max(1));
-    config.clone_fd = true;
-    config.acl = if options.allow_other {
-        SessionACL::All
-    } else {
-        SessionACL::Owner
-    };
-    if !is_root() {
-        if flags.syncfs {
-            return Err(syncfs::unsupported("only root can mount a block device"));
-        }
-        config.mount_options = helper_options(options);
-        config.mount_options.extend(flags.for_fusermount());
-        return Session::new(kernel, path, &config)?.spawn();
-    }
-    if flags.syncfs
-        && flags
-            .apply(mount_flags(options))
-            .contains(MountFlags::RDONLY)
-    {
-        return Err(syncfs::unsupported(
-            "the kernel's support cannot be checked on a read-only mount",
-        ));
-    }
-    let device = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open("/dev/fuse")?;
-    let data = kernel_options(
-        device.as_raw_fd(),
-        std::fs::metadata(path)?.mode(),
-        options.allow_other,
-    );
-    let data = CString::new([&[data], flags.labels.as_slice()].concat().join(","))?;
-    let block_device = flags.syncfs.then(LoopDevice::new).transpose()?;
-    let (source, fstype) = match &block_device {
-        Some(LoopDevice(device)) => (device, BLOCK_FSTYPE),
-        None => (&options.fs_name, FSTYPE),
-    };
-    rustix::mount::mount(
-        source.as_str(),
-        path,
-        fstype,
-        flags.apply(mount_flags(options)),
-        Some(data.as_c_str()),
-    )?;
-    let acl = config.acl;
-    let session =
-        Session::from_fd(kernel, OwnedFd::from(device), acl, config).and_then(Session::spawn);
-    if session.is_err() {
-        // Do not leave a mount without a server.
-        let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);
-    }
-    session
-}
-
-fn kernel_options(device: i32, mode: u32, allow_other: bool) -> String {
-    let uid = rustix::process::getuid().as_raw();
-    let gid = rustix::process::getgid().as_raw();
-    let others = if allow_other { ",allow_other" } else { "" };
-    format!(
-        "fd={device},rootmode={:o},user_id={uid},group_id={gid},default_permissions{others}",
-        mode & 0o170_000
-    )
-}
-
-fn mount_flags(options: &Options) -> MountFlags {
-    let mut flags = MountFlags::empty();
-    flags.set(MountFlags::NODEV, !options.dev);
-    flags.set(MountFlags::NOSUID, !options.suid);
-    flags.set(MountFlags::NOEXEC, !options.exec);
-    flags.set(MountFlags::RDONLY, options.read_only);
-    flags.set(MountFlags::SYNCHRONOUS, options.sync);
-    flags
-}
-
-fn helper_options(options: &Options) -> Vec<MountOption> {
-    let mut list = vec![
-        MountOption::FSName(options.fs_name.clone()),
-        MountOption::Subtype("boomfs".into()),
-        MountOption::DefaultPermissions,
-        if options.dev {
-            MountOption::Dev
-        } else {
-            MountOption::NoDev
-        },
-        if options.suid {
-            MountOption::Suid
-        } else {
-            MountOption::NoSuid
-        },
-        if options.exec {
-            MountOption::Exec
-        } else {
-            MountOption::NoExec
-        },
-        if options.read_only {
-            MountOption::RO
-        } else {
-            MountOption::RW
-        },
-    ];
-    if options.sync {
-        list.push(MountOption::Sync);
-    }
-    list
-}
-
-fn refused(path: &Path, why: io::Error) -> Error {
-    let hint = match why.kind() {
-        io::ErrorKind::PermissionDenied if is_root() => {
-            "mounting requires CAP_SYS_ADMIN; start a container with --cap-add SYS_ADMIN --device /dev/fuse, and check its AppArmor profile"
-        }
-        io::ErrorKind::PermissionDenied => {
-            "-o allow_other requires the line user_allow_other in /etc/fuse.conf; add the line or omit the option"
-        }
-        io::ErrorKind::Unsupported => "omit the option, and use fsync or -o sync instead",
-        _ if !is_root() => {
-            "fusermount3 must be setuid root, and you must have write access to the mount point"
-        }
-        _ => "see the kernel log (dmesg) for details",
-    };
-    Error::Refused {
-        path: path.to_path_buf(),
-        why,
-        hint,
-    }
-}
-
-/// FUSE_INIT caps readahead at 128 KiB; only sysfs can raise it.
-fn raise_readahead(device: &str, kb: u32) {
-    if kb == 0 {
-        return;
-    }
-    let file = format!("/sys/class/bdi/{device}/read_ahead_kb");
-    if let Err(error) = std::fs::write(&file, kb.to_string()) {
-        tracing::debug!(file, %error, "cannot set readahead; keeping the kernel's default");
-    }
-}
-
-/// Unmounts, lazily if the mount is busy. Does nothing if it is already gone.
-fn leave(path: &Path, device: Option<&str>) -> io::Result<()> {
-    if let (Some(device), Ok(entry)) = (device, mountinfo::mounted_at(path))
-        && entry.is_none_or(|entry| entry.device != device)
-    {
-        return Ok(());
-    }
-    match detach(path, UnmountFlags::empty()) {
-        Err(why) if is(&why, Errno::BUSY) => detach(path, UnmountFlags::DETACH),
-        Err(why) if is(&why, Errno::INVAL) => Ok(()),
-        left => left,
-    }
-}
-
-fn is(error: &io::Error, number: Errno) -> bool {
-    error.raw_os_error() == Some(number.raw_os_error())
-}
-
-/// Unmounts a boomfs mount of any process, including a stale one, and waits until its closed files are stored.
-///
-/// # Errors
-/// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::InUse`], [`Error::Unmount`].
-pub fn unmount(mountpoint: &Path) -> Result<(), Error> {
-    unmount_with(mountpoint, UnmountFlags::empty())
-}
-
-/// Like [`unmount`], but detaches a busy mount immediately. The mount ends when its last user does.
-///
-/// # Errors
-/// As [`unmount`], without [`Error::InUse`].
-pub fn unmount_lazy(mountpoint: &Path) -> Result<(), Error> {
-    unmount_with(mountpoint, UnmountFlags::DETACH)
-}
-
-/// Aborts the requests of a mount that hangs and unmounts it without waiting; if `lazy`, even while it is in use.
-///
-/// # Errors
-/// As [`unmount`].
-pub fn unmount_force(mountpoint: &Path, lazy: bool) -> Result<(), Error> {
-    let mut flags = UnmountFlags::FORCE;
-    flags.set(UnmountFlags::DETACH, lazy);
-    unmount_with(mountpoint, flags)
-}
-
-/// Applies the `read_only`, `exec`, `dev`, `suid` and `sync` options to an existing mount.
-///
-/// # Errors
-/// [`Error::NotMounted`], [`Error::NotOurs`], [`Error::Remount`].
-pub fn remount(mountpoint: &Path, options: &Options) -> Result<(), Error> {
-    let named = MountFlags::NODEV
-        | MountFlags::NOSUID
-        | MountFlags::NOEXEC
-        | MountFlags::RDONLY
-        | MountFlags::SYNCHRONOUS;
-    remount_flags(mountpoint, &Flags::new(named, mount_flags(options)))
-}
-
-/// Changes the named flags of a mount and keeps the others. If it becomes read-only, waits until closed files are
-/// stored.
-///
-/// # Errors
-/// As [`remount`].
-pub fn remount_flags(mountpoint: &Path, flags: &Flags) -> Result<(), Error> {
-    let fail = |why| Error::Remount {
-        path: mountpoint.to_path_buf(),
-        why,
-    };
-    let path = check_boomfs_mount(mountpoint, fail)?;
-    let before = flags::shown(&mountinfo::options_at(&path).map_err(fail)?);
-    let after = flags.apply(before);
-    if (before ^ after).contains(MountFlags::DIRSYNC) {
-        return Err(fail(io::Error::other(
-            "Linux does not change dirsync on a remount; unmount and mount again",
-        )));
-    }
-    rustix::mount::mount_remount(&path, after, "").map_err(|why| fail(why.into()))?;
-    if after.contains(MountFlags::RDONLY) {
-        flush::flush(&path).map_err(fail)?;
-    }
-    Ok(())
-}
-
-fn unmount_with(mountpoint: &Path, flags: UnmountFlags) -> Result<(), Error> {
-    let fail = |why| Error::Unmount {
-        path: mountpoint.to_path_buf(),
-        why,
-    };
-    let path = check_boomfs_mount(mountpoint, fail)?;
-    let detached = if flags.contains(UnmountFlags::FORCE) {
-        detach(&path, flags)
-    } else {
-        flush::around(&path, || detach(&path, flags))
-    };
-    match detached {
-        Err(why) if is(&why, Errno::BUSY) => Err(Error::InUse(mountpoint.to_path_buf())),
-        result => result.map_err(fail),
-    }
-}
-
-/// Checks that the path is a boomfs mount point and returns its canonical form.
-fn check_boomfs_mount(
-    mountpoint: &Path,
-    fail: impl Fn(io::Error) -> Error,
-) -> Result<PathBuf, Error> {
-    let path = preflight::canonical_parent(mountpoint).map_err(|why| match why.kind() {
-        io::ErrorKind::NotFound => Error::NotMounted(mountpoint.to_path_buf()),
-        _ => fail(why),
-    })?;
-    let Some(entry) = mountinfo::mounted_at(&path).map_err(&fail)? else {
-        return Err(Error::NotMounted(mountpoint.to_path_buf()));
-    };
-    if ![FSTYPE, BLOCK_FSTYPE].contains(&entry.fstype.as_str()) {
-        return Err(Error::NotOurs {
-            path: mountpoint.to_path_buf(),
-            fstype: entry.fstype,
-        });
-    }
-    Ok(path)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn kernel_options_set_owner_and_permission_checks() {
-        let uid = rustix::process::getuid().as_raw();
-        let gid = rustix::process::getgid().as_raw();
-        assert_eq!(
-            kernel_options(7, 0o040_755, true),
-            format!(
-                "fd=7,rootmode=40000,user_id={uid},group_id={gid},default_permissions,allow_other"
-            )
-        );
-        assert!(!kernel_options(7, 0o040_755, false).contains("allow_other"));
-    }
-
-    #[test]
-    fn devices_and_set_id_bits_are_off_unless_asked_for() {
-        assert_eq!(
-            mount_flags(&Options::default()),
-            MountFlags::NODEV | MountFlags::NOSUID
-        );
-        let open = Options {
-            dev: true,
-            suid: true,
-            exec: false,
-            read_only: true,
-            sync: true,
-            ..Options::default()
-        };
-        assert_eq!(
-            mount_flags(&open),
-            MountFlags::NOEXEC | MountFlags::RDONLY | MountFlags::SYNCHRONOUS
-        );
-        assert!(helper_options(&open).contains(&MountOption::RO));
-        assert!(helper_options(&Options::default()).contains(&MountOption::NoSuid));
-    }
-
-    #[test]
-    fn only_a_boomfs_is_unmounted() {
-        let dir = tempfile::tempdir().unwrap();
-        std::assert_matches!(unmount(dir.path()), Err(Error::NotMounted(_)));
-        std::assert_matches!(
-            unmount(&dir.path().join("missing")),
-            Err(Error::NotMounted(_))
-        );
-        assert!(remount(dir.path(), &Options::default()).is_err());
-        std::assert_matches!(unmount(Path::new("/proc")), Err(Error::NotOurs { .. }));
-    }
 }

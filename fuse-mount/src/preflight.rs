@@ -14,18 +14,22 @@ use std::process::{Command, Stdio};
 
 /// Type of our mounts in `/proc/self/mountinfo`.
 pub(crate) const FSTYPE: &str = "fuse.boomfs";
-/// The type with the option `syncfs`.
+/// The type of a mount on a loop device (see `syncfs`).
 pub(crate) const BLOCK_FSTYPE: &str = "fuseblk.boomfs";
 
-/// Validates a mount point, removes any stale FUSE mount from it, and returns its canonical path.
+/// Validates a mount point and returns its canonical path. A stale FUSE mount stays there until it is replaced.
 ///
 /// # Errors
-/// [`Error::Missing`], [`Error::NotADirectory`], [`Error::Busy`], [`Error::Dead`], [`Error::Unreachable`],
+/// [`Error::Missing`], [`Error::NotADirectory`], [`Error::Busy`], [`Error::Unreachable`],
 /// [`Error::NoFuse`], [`Error::NoHelper`].
 pub fn check(mountpoint: &Path) -> Result<PathBuf, Error> {
     check_device()?;
     if is_dead(mountpoint) {
-        clear_dead(mountpoint)?;
+        let path = canonical_parent(mountpoint).map_err(|error| explain(mountpoint, error))?;
+        return match mountinfo::mounted_at(&path) {
+            Ok(None) => Err(explain(mountpoint, Errno::NOTCONN.into())),
+            _ => Ok(path),
+        };
     }
     let meta = std::fs::metadata(mountpoint).map_err(|error| explain(mountpoint, error))?;
     if !meta.is_dir() {
@@ -57,12 +61,15 @@ fn explain(path: &Path, why: io::Error) -> Error {
     }
 }
 
-fn check_device() -> Result<(), Error> {
+pub(crate) fn open_device() -> io::Result<std::fs::File> {
     std::fs::OpenOptions::new()
         .read(true)
         .write(true)
         .open("/dev/fuse")
-        .map_err(|why| Error::NoFuse { why })?;
+}
+
+fn check_device() -> Result<(), Error> {
+    open_device().map_err(|why| Error::NoFuse { why })?;
     if !is_root() && helper().is_none() {
         return Err(Error::NoHelper {
             uid: rustix::process::geteuid().as_raw(),
@@ -86,7 +93,7 @@ fn allows_other(conf: &str) -> bool {
 }
 
 /// Finds `fusermount3`, or the older `fusermount`. `FUSERMOUNT_PATH` overrides the search.
-fn helper() -> Option<PathBuf> {
+pub(crate) fn helper() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("FUSERMOUNT_PATH") {
         return Some(PathBuf::from(path));
     }
@@ -101,17 +108,11 @@ fn helper() -> Option<PathBuf> {
 }
 
 /// A mount whose process has exited fails with ENOTCONN. Unlike stat, statfs is never answered from a cache.
-fn is_dead(mountpoint: &Path) -> bool {
+pub(crate) fn is_dead(mountpoint: &Path) -> bool {
     matches!(
         rustix::fs::statfs(mountpoint),
         Err(Errno::NOTCONN | Errno::CONNABORTED)
     )
-}
-
-fn clear_dead(mountpoint: &Path) -> Result<(), Error> {
-    let path = canonical_parent(mountpoint).map_err(|error| explain(mountpoint, error))?;
-    tracing::info!(path = %path.display(), "removing a stale mount whose process has exited");
-    detach(&path, UnmountFlags::DETACH).map_err(|why| Error::Dead { path, why })
 }
 
 /// Canonicalizes a path. If the last component is inaccessible, as on a stale mount, resolves only its parent.

@@ -223,7 +223,7 @@ impl Ticket {
     ) -> Result<T, Errno> {
         tokio::select! {
             biased;
-            result = work => Ok(result),
+            result = crate::culprit::scope(self.id, work) => Ok(result),
             errno = self.abandon_if_killed() => Err(errno),
         }
     }

@@ -12,13 +12,15 @@ use std::path::Path;
 /// The attribute's name, which listxattr omits.
 pub(crate) const NAME: &str = "boomfs.stats";
 
-/// Counters since the mount started.
+/// Counters since the process that serves the mount started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
     /// FUSE requests by type.
     pub calls: BTreeMap<Call, RequestStats>,
     /// Traffic to and from NameNodes and DataNodes.
     pub traffic: Traffic,
+    /// That process, in its own PID namespace. `None` for a mount of a release before 0.4.0.
+    pub worker_pid: Option<u32>,
 }
 
 impl State {
@@ -27,6 +29,7 @@ impl State {
         let stats = Stats {
             calls: self.running.served(),
             traffic: self.client.traffic(),
+            worker_pid: Some(std::process::id()),
         };
         // Serializing counters cannot fail.
         serde_json::to_vec(&stats).unwrap_or_default()

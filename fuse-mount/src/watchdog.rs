@@ -15,7 +15,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 /// Its output is the connection's `abort` file. A service manager's SIGTERM must not end it before the mount.
-const SCRIPT: &str = "trap 'echo 1; exit' USR1; trap '' HUP INT TERM; read -r line";
+///
+/// The signal comes from a parent that is stuck. The input ends if the parent is a supervisor, whose worker is stuck.
+const SCRIPT: &str = "trap 'echo 1; exit' USR1; trap '' HUP INT TERM; read -r line; echo 1";
 
 /// A process that aborts the connection if the thread that started it exits without dropping this.
 pub(crate) struct Watchdog(Child);
@@ -34,6 +36,12 @@ impl Watchdog {
             .stderr(Stdio::null())
             .spawn()
             .map(Watchdog)
+    }
+
+    /// Aborts the connection now.
+    pub(crate) fn abort(mut self) {
+        // This closes its input first.
+        let _ = self.0.wait();
     }
 }
 

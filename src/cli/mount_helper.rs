@@ -55,8 +55,8 @@ pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     let name = args.first().and_then(|name| Path::new(name).file_name());
     let name = name.and_then(OsStr::to_str).unwrap_or_default();
     let (mounts, how) = match name {
-        "mount.boomfs" | "mount.fuse.boomfs" => (true, MOUNT_USAGE),
-        "umount.boomfs" | "umount.fuse.boomfs" => (false, UMOUNT_USAGE),
+        "mount.boomfs" | "mount.fuse.boomfs" | "mount.fuseblk.boomfs" => (true, MOUNT_USAGE),
+        "umount.boomfs" | "umount.fuse.boomfs" | "umount.fuseblk.boomfs" => (false, UMOUNT_USAGE),
         _ if is_remount_by_mount_fuse(&args) => (true, MOUNT_USAGE),
         _ => return Ok(Some(args)),
     };

@@ -347,7 +347,7 @@ async fn start(
         running.observer = Some(start_observer(&issuer, config.namenodes.clone()).await?);
     }
     let hdfs = start_gateway(admin_io, args, config, running).await?;
-    running.mount = Some(Mount::with_flags(client.clone(), path, options, &flags)?);
+    running.mount = Some(Mount::with_flags(client.clone(), path, options, &flags).await?);
     mountpoint::probe(path).await?;
     let default = (!args.no_http).then_some(CONSOLE);
     let cluster = Cluster::new(console_io, running.namenode_addresses());
@@ -571,9 +571,9 @@ impl Components {
             }
             why = first_ended(self.all_namenodes()) => Err(why),
             why = first_failure(&self.datanodes) => Err(why),
-            () = mount.wait() => {
+            closed = mount.wait() => {
                 note!("boomfs: {} was unmounted; stopping", mount.path().display());
-                Ok(())
+                Ok(closed?)
             }
         }
     }

@@ -8,13 +8,17 @@ use std::ffi::OsString;
 use std::path::Path;
 
 /// Options that are secret, or that concern a single invocation.
-const NOT_CONFIGURABLE: [&str; 10] = [
+const NOT_CONFIGURABLE: [&str; 14] = [
     "token",
     "dir",
     "background",
     "log",
     "stats",
     "json",
+    "restart",
+    "worker",
+    "syslog",
+    "program",
     "detached",
     "quiet",
     "supervised",

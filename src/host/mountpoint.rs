@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `-o`, for error messages.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, syncfs, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, syncfs, nosyncfs, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
 const FOR_OTHERS: [&str; 16] = [
@@ -39,10 +39,10 @@ const REMOUNT: &str = "remount";
 /// Timeout of the first access to a new mount.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a hard mount waits for the cluster after it was unmounted.
+/// How long a hard mount waits for the cluster after it was unmounted. Others wait that much longer than their timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Checks the mount point, clears a dead mount from it, and creates it if only its last component is missing.
+/// Checks the mount point, which may hold a dead mount, and creates it if only its last component is missing.
 pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
     let missing =
         std::fs::symlink_metadata(path).is_err_and(|why| why.kind() == ErrorKind::NotFound);
@@ -83,11 +83,11 @@ pub async fn probe(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Closes the client of a mount that has ended. Even that of a hard mount gives up, so that the process exits.
+/// Closes the client of a mount that has ended. It always gives up eventually, so that the process exits.
 pub async fn close(client: &Client) -> anyhow::Result<()> {
     let limit = match client.io().1 {
         Duration::MAX => CLOSE_TIMEOUT,
-        _ => Duration::MAX,
+        soft => soft.saturating_add(CLOSE_TIMEOUT),
     };
     let closed = tokio::time::timeout(limit, client.close()).await;
     Ok(closed.ok().context(

@@ -64,6 +64,7 @@ fn mount_8_passes_generic_options_to_the_helper() -> Result<()> {
     let inside = "mount -n --bind sbin /sbin; trap \"umount -nl other\" EXIT
         if mount -nT fstab -o unknown $PWD/other; then exit 1; fi
         mount -snT fstab -o unknown,timeout=60 $PWD/other; findmnt -no OPTIONS $PWD/other
+        mount -anT fstab
         mount -nT fstab -o remount,exec,ro $PWD/other; findmnt -no OPTIONS $PWD/other";
     let said = env
         .script(&format!("unshare -m sh -euc '{inside}'"))?
@@ -131,19 +132,19 @@ fn a_caller_outside_the_pid_namespace_of_a_hard_mount_can_be_killed() -> Result<
     up.stop()
 }
 
-/// S26. A kernel that does not forward the call must make the mount fail.
+/// S26. A kernel that does not forward the call must make a mount with the option `syncfs` fail.
 #[test]
-fn with_syncfs_open_and_closed_files_survive_a_crash() -> Result<()> {
+fn after_syncfs_open_and_closed_files_survive_a_crash() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
-    let args = ["--datanodes", "1", "-o", "syncfs"];
-    let up = match Up::start(&env, &args) {
+    match Up::start(&env, &["--datanodes", "1", "-o", "syncfs"]) {
         Err(error) if fs::read_to_string("/proc/sys/kernel/osrelease")?.as_str() < "7" => {
             ensure!(format!("{error:#}").contains("does not forward"), error);
             return Ok(());
         }
-        up => up?,
-    };
+        up => up?.stop()?,
+    }
+    let up = Up::start(&env, &[])?;
     let script = format!(
         "python3 -c 'import ctypes, os
 log = os.open(\"log\", os.O_CREAT | os.O_WRONLY); os.mkdir(\"d\")
@@ -153,7 +154,7 @@ os.write(log, b\"open\"); assert ctypes.CDLL(None).syncfs(log) == 0; os.kill({},
     );
     env.sh(&up.mount, &script)?;
     up.kill()?;
-    let up = Up::start(&env, &args)?;
+    let up = Up::start(&env, &[])?;
     assert_eq!(
         env.sh(&up.mount, "cat log d/*")?,
         format!("open{}", "x".repeat(50))
@@ -167,13 +168,10 @@ fn syncfs_is_refused_if_it_cannot_be_guaranteed() -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1"])?;
     env.mountpoint("other")?;
+    let no_losetup = "mount --bind /bin/false /sbin/losetup";
     for (setup, option, reason) in [
         ("true", "ro", "read-only"),
-        (
-            "mount --bind /bin/false /sbin/losetup",
-            "rw",
-            "losetup failed",
-        ),
+        (no_losetup, "rw", "losetup failed"),
     ] {
         let script = format!(
             "unshare --mount sh -euc '{setup}
@@ -184,6 +182,14 @@ fn syncfs_is_refused_if_it_cannot_be_guaranteed() -> Result<()> {
             said.contains(reason) && said.contains("omit the option"),
             said
         );
+    }
+    for (setup, option) in [(no_losetup, "rw"), ("true", "nosyncfs")] {
+        let script = format!(
+            "unshare --mount sh -euc '{setup}
+            $BOOMFS mount other --data data --background --quiet -o {option} 2>&1
+            findmnt -no FSTYPE $PWD/other; $BOOMFS umount other'"
+        );
+        assert_eq!(env.script(&script)?.ok()?, "fuse.boomfs\n");
     }
     up.stop()
 }

@@ -55,8 +55,8 @@ fn a_mount_point_is_made_and_a_busy_one_refused() -> Result<()> {
     let ran = env.boomfs(&["mount", &place.display().to_string()])?;
     assert_eq!(ran.code, Some(1), "{ran}");
     assert!(
-        ran.stderr
-            .contains("boomfs (fuse.boomfs) is already mounted there"),
+        ran.stderr.contains("boomfs (fuse")
+            && ran.stderr.contains(".boomfs) is already mounted there"),
         "{ran}"
     );
     process.stop(SOON)?;

@@ -37,8 +37,10 @@ fn a_mount_may_be_killed_as_soon_as_it_is_unmounted() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
     let parts = MultiProcess::start(&env, 1)?;
-    env.script("mkdir sbin; ln -s $BOOMFS sbin/umount.fuse.boomfs")?
-        .ok()?;
+    env.script(
+        "mkdir sbin; for type in fuse fuseblk; do ln -s $BOOMFS sbin/umount.$type.boomfs; done",
+    )?
+    .ok()?;
     let installed =
         |command| format!("unshare -m sh -ec \"mount -n --bind sbin /sbin; {command}\"");
     let ways = [

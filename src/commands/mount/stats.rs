@@ -18,7 +18,7 @@ pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
     let mut before = sample(path).await?;
     let mut text = match as_json {
         true => format!("{}\n", json!(before)),
-        false => shown(&before, "since the filesystem was mounted"),
+        false => shown(&before, "since the mount was started or restarted"),
     };
     while output::to_reader(text.as_bytes())? {
         tokio::select! {
@@ -49,6 +49,10 @@ async fn sample(path: &Path) -> anyhow::Result<Stats> {
 
 /// The difference between two samples. Gauges keep their current values.
 fn since(now: &Stats, before: &Stats) -> Stats {
+    if now.worker_pid != before.worker_pid {
+        // A new worker counts from zero.
+        return now.clone();
+    }
     let nothing = RequestStats::default();
     let calls = now.calls.iter().map(|(call, served)| {
         let mut new = served.since(before.calls.get(call).unwrap_or(&nothing));
@@ -66,7 +70,11 @@ fn since(now: &Stats, before: &Stats) -> Stats {
         written_bytes: new.written_bytes - old.written_bytes,
         read_bytes: new.read_bytes - old.read_bytes,
     };
-    Stats { calls, traffic }
+    Stats {
+        calls,
+        traffic,
+        worker_pid: now.worker_pid,
+    }
 }
 
 fn shown(stats: &Stats, when: &str) -> String {
