@@ -12,6 +12,7 @@ mod http;
 mod imports;
 mod queries;
 mod smoke;
+mod takeover;
 mod trees;
 
 use boomfs_tests::TestEnv;

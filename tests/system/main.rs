@@ -65,6 +65,7 @@ mod shortage;
 mod snapshots;
 mod sparse_files;
 mod stale_state;
+mod supervisor;
 mod testbed;
 mod text_encodings;
 mod trash;
