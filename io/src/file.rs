@@ -111,6 +111,18 @@ impl File {
         }
     }
 
+    /// Writes parts one after another into the page cache, on the calling thread. For callers that hold a lock, and for
+    /// which a switch of threads would cost more than the write.
+    ///
+    /// # Errors
+    /// As [`File::write_at`].
+    pub fn write_now(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        match &self.0 {
+            Inner::Real(file) => real::write_parts(file, offset, parts.iter().copied()),
+            Inner::Sim(file) => file.write_now(offset, &parts.concat()),
+        }
+    }
+
     /// Makes contents and length survive a crash (`fdatasync`). The name of a new file needs
     /// [`crate::Io::sync_dir`] besides.
     ///

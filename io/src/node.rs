@@ -331,6 +331,18 @@ impl Io {
         }
     }
 
+    /// Creates a file for [`File::write_now`], on the calling thread.
+    ///
+    /// # Errors
+    /// As [`Io::open`].
+    #[doc(hidden)]
+    pub fn create_now(&self, path: &Path) -> io::Result<File> {
+        match &self.inner {
+            Inner::Real(_) => real::create_now(path).map(File::real),
+            Inner::Sim(node) => node.create_now(path).map(File::sim),
+        }
+    }
+
     /// Opens a file for reading, at a path that another process has named.
     ///
     /// # Errors

@@ -189,6 +189,10 @@ pub(crate) async fn open(p: &Path, how: Open) -> io::Result<fs::File> {
     .await
 }
 
+pub(crate) fn create_now(p: &Path) -> io::Result<fs::File> {
+    options().write(true).create_new(true).open(p)
+}
+
 pub(crate) async fn open_regular(p: &Path) -> io::Result<fs::File> {
     use rustix::fs::{Mode, OFlags};
     on_path(p, |p| {
@@ -475,28 +479,35 @@ pub(crate) async fn punch(file: Arc<fs::File>, ranges: Vec<Range<u64>>) -> io::R
     .await
 }
 
+pub(crate) fn write_parts<'a>(
+    file: &fs::File,
+    mut offset: u64,
+    parts: impl Iterator<Item = &'a [u8]>,
+) -> io::Result<()> {
+    let mut slices = Vec::from_iter(parts.filter(|part| !part.is_empty()).map(IoSlice::new));
+    let mut left = slices.as_mut_slice();
+    while !left.is_empty() {
+        match rustix::io::pwritev(file, left, offset) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => {
+                offset += written as u64;
+                IoSlice::advance_slices(&mut left, written);
+            }
+            Err(rustix::io::Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Ok(())
+}
+
 pub(crate) async fn write_gathered(
     file: Arc<fs::File>,
     runs: Vec<(u64, Vec<Bytes>)>,
 ) -> io::Result<()> {
     blocking(move || {
-        for (mut offset, parts) in runs {
-            let filled = parts.iter().filter(|part| !part.is_empty());
-            let mut slices = Vec::from_iter(filled.map(|part| IoSlice::new(part)));
-            let mut left = slices.as_mut_slice();
-            while !left.is_empty() {
-                match rustix::io::pwritev(&*file, left, offset) {
-                    Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                    Ok(written) => {
-                        offset += written as u64;
-                        IoSlice::advance_slices(&mut left, written);
-                    }
-                    Err(rustix::io::Errno::INTR) => {}
-                    Err(e) => return Err(e.into()),
-                }
-            }
-        }
-        Ok(())
+        runs.iter().try_for_each(|(offset, parts)| {
+            write_parts(&file, *offset, parts.iter().map(AsRef::as_ref))
+        })
     })
     .await
 }

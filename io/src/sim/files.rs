@@ -77,6 +77,32 @@ impl Node {
         })
     }
 
+    /// Runs a disk operation that takes no time, even on a hung disk. It fails once the node has crashed.
+    fn on_disk_now<T>(
+        &self,
+        what: &str,
+        act: impl FnOnce(&mut super::disk::Disk) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let done = self.with(|state| {
+            let done = act(&mut state.node(&self.name).disk);
+            self.log(state, what, &done);
+            done
+        });
+        done.unwrap_or_else(|| Err(Errno::IO.into()))
+    }
+
+    pub(crate) fn create_now(&self, path: &Path) -> io::Result<SimFile> {
+        let (path, how) = (normalize(path), Open::create_new());
+        let what = format!("open {}", path.display());
+        let (ino, _) = self.on_disk_now(&what, |disk| disk.open(&path, how))?;
+        Ok(SimFile {
+            node: self.clone(),
+            ino,
+            path,
+            how,
+        })
+    }
+
     pub(crate) async fn create_dir_all(&self, p: &Path) -> io::Result<()> {
         self.file_call("create_dir_all").await?;
         let p = normalize(p);
@@ -266,6 +292,13 @@ impl SimFile {
             .on_disk(what, |disk| disk.write(self.ino, offset, data))
             .await
             .and(injected)
+    }
+
+    pub(crate) fn write_now(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (path, len) = (self.path.display(), data.len());
+        let what = format!("write {path} at {offset} {len} bytes");
+        self.node
+            .on_disk_now(&what, |disk| disk.write(self.ino, offset, data))
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
