@@ -28,6 +28,8 @@ mod health;
 mod level1;
 #[path = "golden/level3.rs"]
 mod level3;
+#[path = "golden/level4.rs"]
+mod level4;
 #[path = "golden/members.rs"]
 mod members;
 #[path = "golden/observers.rs"]
@@ -705,6 +707,7 @@ fn bytes_of_every_message() {
     snapshots::messages(&mut book);
     health::messages(&mut book);
     level3::messages(&mut book);
+    level4::messages(&mut book);
     let text = book
         .lines
         .iter()

@@ -97,7 +97,11 @@ fn each_check_names_the_path_of_its_damage() {
         state
     };
     let missing_in_cluster = ["missing_blocks /d/f", "missing_blocks 0"];
-    let cases: [(State, &[&str]); 24] = [
+    let found = c.attr(a, mkdir(1, "lost+found")).ino;
+    c.ok(a, mkdir(found, "conflict-1"));
+    c.ok(a, mkdir(found, "other"));
+    let cases: [(State, &[&str]); 25] = [
+        (state(&mut c), &["conflicts /lost+found/conflict-1"]),
         (
             with("stripe_part", &[i(778), i(777), i(4096)]),
             &["stripes 0"],

@@ -426,3 +426,25 @@ fn at_level_1_no_rename_crosses_a_quota() {
     assert_eq!(c.err(&mut a, moved.clone()), "EOPNOTSUPP");
     assert_eq!(c.err(&mut a, once("key", moved)), "EOPNOTSUPP");
 }
+
+#[test]
+fn reservations_share_what_is_left_and_end_with_the_lease() {
+    let (mut c, mut a) = Driver::with_client(1);
+    c.datanode("d", 1);
+    let d = c.attr(&mut a, mkdir(1, "d")).ino;
+    retrying(&mut c, &mut a, quota(d, 0, 9000)).unwrap();
+    let [f, g] = ["f", "g"].map(|name| c.attr(&mut a, create_with(d, name, true, true, 0)).ino);
+    let reserve = |file, needed| cmd("reserve_space", file, "", [i(needed)]);
+    // What is needed, and an eighth of the rest.
+    assert_eq!(c.ok(&mut a, reserve(f, 1000))[1], i(2000));
+    assert_eq!(c.err(&mut a, reserve(g, 7001)), "EDQUOT");
+    assert_eq!(c.ok(&mut a, reserve(g, 7000))[1], i(7000));
+    write(&mut c, &mut a, f, 0, 1500).unwrap();
+    assert_eq!(c.column("space_reservation", 2), [500, 7000]);
+    assert_eq!(c.err(&mut a, reserve(f, 501)), "EDQUOT");
+    assert_eq!(c.err(&mut a, reserve(f, -1)), "EINVAL");
+    c.ok(&mut a, cmd("release", g, "", []));
+    assert_eq!(c.ok(&mut a, reserve(f, 7500))[1], i(7500));
+    c.pass(13);
+    assert!(c.rows("space_reservation").is_empty());
+}

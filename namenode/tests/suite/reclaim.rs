@@ -77,3 +77,23 @@ fn only_a_timeout_is_recorded_and_only_for_a_day_or_until_a_restore() {
         assert!(c.rows("expired_claim").is_empty() && c.rows("expired_session").is_empty());
     }
 }
+
+#[test]
+fn a_number_can_be_adopted_only_after_its_session_has_ended() {
+    let (mut c, mut a) = Driver::with_client(1);
+    let first = c.ok(&mut a, cmd("reserve", 0, "", [i(4)]))[1]
+        .as_int()
+        .unwrap();
+    let adopt = |ino| cmd("adopt_inode", ino, "", []);
+    let mut other = c.client("other");
+    assert_eq!(c.err(&mut other, adopt(first)), "EINVAL");
+    by_leader(&mut c, "expire", a.session, none());
+    for never_reserved in [1, 99, first + 4] {
+        assert_eq!(c.err(&mut other, adopt(never_reserved)), "EINVAL");
+    }
+    let make = || cmd("mkdir", 1, "d", [i(0o755), i(first), b(false)]);
+    assert_eq!(c.err(&mut other, make()), "EINVAL");
+    c.ok(&mut other, adopt(first));
+    assert_eq!(c.attr(&mut other, make()).ino, first);
+    assert_eq!(c.err(&mut other, adopt(first)), "EINVAL");
+}

@@ -167,6 +167,8 @@ pub enum Answer {
     Changes(Box<super::ChangePage>),
     /// The result of [`ReadOp::ReportReads`](super::ReadOp::ReportReads): how many of the reads were new.
     Unrecorded(u64),
+    /// The result of [`Op::ReserveSpace`](super::Op::ReserveSpace), in bytes.
+    Reserved(u64),
 }
 
 /// What a reclaimed session has missed, and lost to other clients.

@@ -809,6 +809,20 @@ pub enum Op {
         /// The file.
         ino: Ino,
     },
+    /// Replaces the share of its quota that a file holds for uncommitted writes. Needs the write lease, and ends with it.
+    /// Answer: [`Answer::Reserved`].
+    ReserveSpace {
+        /// The file.
+        ino: Ino,
+        /// The least number of bytes that is of use.
+        needed: u64,
+    },
+    /// Lets the session create an inode with a number that a session which has ended had reserved. Answer:
+    /// [`Answer::Done`].
+    AdoptInode {
+        /// The number.
+        ino: Ino,
+    },
 }
 
 /// The blocks that one [`Op::CloneBlocks`] covers.

@@ -236,4 +236,11 @@ pub enum ReadOp {
         /// Also updates their `atime`, as `relatime` does.
         sets_atime: bool,
     },
+    /// The limits of the quota that an inode is charged to. Answer: [`Answer::Quota`].
+    EffectiveQuota {
+        /// The inode.
+        ino: Ino,
+    },
+    /// The sequence number of the next command that this session can run. Answer: [`Answer::Cookie`].
+    NextSequence,
 }

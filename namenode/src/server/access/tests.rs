@@ -97,19 +97,19 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok ok ok ok",
             "CloseSession ReturnLoans SetLocks ReleaseLease Lookup ReadDir NextCookie ReadLink Xattrs Locate \
-             StatFs Status ListNames Access Quota Gateways ClusterTime ReclaimSession",
+             StatFs Status ListNames Access Quota Gateways ClusterTime ReclaimSession EffectiveQuota NextSequence",
         ),
         (
             "ok ok ok ok EROFS",
             "Mkdir Create Symlink TmpFile Link Unlink Rmdir Rename RenameWhiteout SetAttr SetXattr AcquireLease \
              AddBlock CopyBlock ReserveGeneration RenewGeneration CommitGeneration Commit CommitSparse Punch \
              SetReplication SetErasureCode UnshareBlock ReplaceBlock CloneBlocks HoldSnapshot CloneInode CloneUnnamed \
-             AttachDirectory RestoreInode RequestFence",
+             AttachDirectory RestoreInode RequestFence ReserveSpace",
         ),
         ("ok ok ok EPERM EPERM", "CallBack"),
         (
             "ok ok ok EPERM EROFS",
-            "ReserveInodes PrepareFile RemoveTree Undelete",
+            "ReserveInodes PrepareFile AdoptInode RemoveTree Undelete",
         ),
         (
             "ok ok EPERM EPERM EROFS",
