@@ -21,3 +21,4 @@ pub mod stripes;
 pub mod sync;
 pub mod tails;
 pub mod unsynced;
+pub mod verify;

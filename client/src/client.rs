@@ -9,6 +9,7 @@ mod attributes;
 pub mod changes;
 mod contents;
 mod delegations;
+mod journal;
 pub mod layer;
 mod locks;
 pub mod namespace;

@@ -47,6 +47,7 @@ impl Subject {
             }
             Op::ReleaseLease { ino } => Subject::ino("release write lease", *ino),
             Op::RequestFence { ino } => Subject::ino("request fence", *ino),
+            Op::ReserveSpace { ino, .. } => Subject::ino("reserve space", *ino),
             Op::AddBlock { ino, .. } => Subject::ino("allocate block", *ino),
             Op::ReserveGeneration { ino, .. } | Op::RenewGeneration { ino, .. } => {
                 Subject::ino("reserve generation", *ino)

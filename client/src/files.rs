@@ -2,9 +2,12 @@
 
 pub mod block_reader;
 pub mod closing;
+pub mod durability;
 pub mod handle;
+pub mod inherited;
 pub mod layer;
 pub mod locks;
+pub mod lost_found;
 pub mod opens;
 mod prefetch;
 pub mod read;

@@ -124,8 +124,23 @@ pub const CLOSING_TOTAL: u64 = 128 * CLOSING_BYTES;
 pub const CLOSING_MIN_BYTES: u64 = CLOSING_TOTAL / 512;
 /// Maximum size of a file that is closed in the background.
 pub const CLOSING_BYTES: u64 = 1 << 20;
-/// The deadline of a background close. It is long because no caller is waiting.
-pub const BACKGROUND_DEADLINE: Duration = Duration::from_secs(120);
+/// How long the attributes of a commit are kept, for replies that were requested before it.
+pub const COMMIT_AGE: Duration = Duration::from_secs(120);
+/// The size of the journal, and the number of writes in it, at which further writes wait.
+pub const JOURNAL_BYTES: u64 = 1 << 30;
+pub const JOURNAL_WRITES: usize = 1 << 20;
+/// The size at which they wait if its disk is almost full.
+pub const JOURNAL_MIN_BYTES: u64 = 8 << 20;
+/// The size of one of its segments.
+pub const JOURNAL_SEGMENT: u64 = 16 << 20;
+/// A journal without writes to store starts a new segment beyond this size.
+pub const JOURNAL_IDLE: u64 = 64 << 10;
+/// The pause before another attempt to store a file.
+pub const STORE_RETRY: Duration = Duration::from_secs(1);
+/// A flush keeps new writes waiting only until no data has moved for this long.
+pub const PAUSE_LIMIT: Duration = Duration::from_secs(1);
+/// What a file that is known to be far from its quota may grow by before the NameNode is asked.
+pub const UNRESERVED_BYTES: u64 = 2 << 20;
 /// The deadline of a writer for an HDFS client, which outlasts a restart of the NameNodes. The gateway gives up earlier
 /// in other cases.
 pub const STREAM_DEADLINE: Duration = Duration::from_secs(600);
@@ -137,9 +152,9 @@ pub const RECALL_TIMEOUT: Duration = Duration::from_secs(45);
 pub const FREE_SPACE_TTL: Duration = Duration::from_secs(1);
 /// Timeout of that check.
 pub const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(200);
-/// After a background close fails, closes are synchronous for this long, so that applications see the errors.
+/// After a background close finds no space, closes are synchronous for this long, so that applications see the errors.
 pub const CLOSING_PAUSE: Duration = Duration::from_secs(10);
-/// Files that are remembered as having lost data in a background close.
+/// Files that are remembered as incomplete after a background close.
 pub const INCOMPLETE_FILES: usize = 4096;
 /// With more locked ranges than this, other clients see the whole file as locked.
 pub const LOCKS: usize = 512;
@@ -252,6 +267,8 @@ pub const PIPELINE_IDLE: Duration = Duration::from_secs(10);
 pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// When a closed file is checked to be on disk. DataNodes sync by themselves within 5 s.
 pub const UNSYNCED_AGE: Duration = Duration::from_secs(7);
+/// How long a client with a journal waits for that check when it is closed.
+pub const LAST_SYNC: Duration = Duration::from_secs(10);
 /// When a failed check is repeated.
 pub const UNSYNCED_RETRY: Duration = Duration::from_secs(30);
 /// Maximum number of closed files tracked as unsynced. Further files are synced on close.

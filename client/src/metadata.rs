@@ -17,10 +17,12 @@ mod leases;
 mod listing;
 mod loading;
 mod local_ops;
+pub mod lost_found;
 mod policy;
 pub mod query;
 mod races;
 pub mod recall;
+mod replay;
 pub mod revoked;
 pub mod setattr;
 

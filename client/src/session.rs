@@ -16,6 +16,7 @@ mod reclaim;
 pub mod referral;
 mod relay;
 mod renewals;
+mod resume;
 mod sender;
 pub mod state;
 pub mod streams;

@@ -14,6 +14,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "client",
         &[
+            "journal",
             "session",
             "metadata",
             "blocks",

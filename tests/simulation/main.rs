@@ -24,6 +24,7 @@ mod gateways;
 mod group;
 mod hints;
 mod interrupted_overwrites;
+mod journals;
 mod locks;
 mod malicious_peer;
 mod members;

@@ -5,8 +5,8 @@ use crate::paths::{ROOT, child, in_root, inode};
 use crate::seeds::{first, scaled};
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
-    At, Client, Config, CreateFile, FileLock, FileWriter, Ino, LockOutcome, LockOwner, SetAttr,
-    errno,
+    At, Client, Config, CreateFile, FileLock, FileWriter, Ino, KernelCall, LockOutcome, LockOwner,
+    SetAttr, errno,
 };
 use boomfs_io::Io;
 use boomfs_io::sim::World;
@@ -170,11 +170,12 @@ fn buffered_writes_and_locks_survive_readers_snapshots_and_restarts() -> Result<
 }
 
 #[test]
-fn a_conflict_fails_only_its_own_file() -> Result<()> {
+fn a_conflict_fails_only_its_own_file_and_appends_have_none() -> Result<()> {
     for (event, expected) in [
-        ("write", "1x"),
-        ("open", "1"),
-        ("truncate", ""),
+        ("write", "1x23"),
+        ("open", "123"),
+        ("truncate", "23"),
+        ("overwrite", "1x"),
         ("lock", "1"),
     ] {
         run(2, SOFT, async |scene| {
@@ -182,11 +183,19 @@ fn a_conflict_fails_only_its_own_file() -> Result<()> {
             let (other, file) = (&scene.other, shared.ino());
             ensure!(lock(&scene.mount, file, 0).await?);
             scene.cut(true);
-            shared.append("2".into()).await?;
+            let locks = vec![file];
+            let call = KernelCall {
+                locks,
+                ..KernelCall::default()
+            };
+            match event {
+                "overwrite" => shared.write_at(1, "2".into()).await?,
+                _ => Client::run_call(call, shared.append("2".into())).await?,
+            };
             own.append("2".into()).await?;
             scene.await_expiry().await?;
             match event {
-                "write" => assert_eq!(
+                "write" | "overwrite" => assert_eq!(
                     append(&other.open_write(&ROOT, file).await?, "x").await,
                     Ok(())
                 ),
@@ -199,7 +208,11 @@ fn a_conflict_fails_only_its_own_file() -> Result<()> {
                 }
             }
             scene.reconnect().await?;
-            assert_eq!(append(&shared, "3").await, Err(errno::EIO));
+            let is_conflict = matches!(event, "overwrite" | "lock");
+            assert_eq!(
+                append(&shared, "3").await.err(),
+                is_conflict.then_some(errno::EIO)
+            );
             assert_eq!(scene.mount.check_locks(file).is_err(), event == "lock");
             assert_eq!(append(&own, "3").await, Ok(()));
             assert_eq!(scene.read(&in_root("own")).await?, "123");
@@ -231,9 +244,9 @@ fn locks_on_other_ranges_are_no_conflict() -> Result<()> {
 }
 
 #[test]
-fn delegated_operations_survive_unless_the_directory_has_changed() -> Result<()> {
-    for event in ["nothing", "mkdir", "write", "snapshot"] {
-        let is_changed = event != "nothing";
+fn delegated_operations_survive_unless_their_names_are_taken() -> Result<()> {
+    for event in ["nothing", "mkdir", "write", "snapshot", "take"] {
+        let is_taken = event == "take";
         run(4, SOFT, async |scene| {
             let dir = scene.mount.mkdir(&ROOT, &in_root("d"), 0o755).await?.ino;
             let log = scene.create(&child(dir, "log"), "1").await?;
@@ -252,12 +265,17 @@ fn delegated_operations_survive_unless_the_directory_has_changed() -> Result<()>
                     other.open_write(&ROOT, early.ino).await?.close().await?;
                 }
                 "snapshot" => _ = other.create_snapshot(&ROOT, dir, b"s").await?,
+                "take" => {
+                    _ = other
+                        .create(&ROOT, &child(dir, "late"), CreateFile::file(0o644))
+                        .await?
+                }
                 _ => {}
             }
             scene.reconnect().await?;
-            assert_eq!(scene.mount.settle_closed().await.is_err(), is_changed);
-            let late = scene.read(&child(dir, "late")).await.ok();
-            assert_eq!(late, (!is_changed).then(|| "whole".into()));
+            assert_eq!(scene.mount.settle_closed().await.is_err(), is_taken);
+            let place = child(dir, if is_taken { "temporary" } else { "late" });
+            assert_eq!(scene.read(&place).await?, "whole");
             assert_eq!(append(&log, "2").await, Ok(()));
             assert_eq!(scene.read(&child(dir, "log")).await?, "12");
             Ok(())

@@ -392,29 +392,32 @@ fn changes_to_a_file_whose_rename_is_waiting_keep_their_order() -> Result<()> {
 }
 
 #[test]
-fn a_file_that_cannot_be_stored_gets_no_new_name() -> Result<()> {
+fn a_file_gets_its_new_name_only_once_it_is_stored() -> Result<()> {
     with_maildir(async |world, maildir, other| {
         let client = &maildir.client;
         for datanode in DATANODES {
             world.partition("user", datanode, true);
         }
-        maildir
-            .close(
-                maildir.write(&below(maildir.tmp, "late"), b"lost").await?,
-                0,
-            )
-            .await?;
         let ways = [Method::Rename, Method::Link];
         for (step, way) in ways.iter().enumerate() {
             maildir.publish(step, *way, 0).await?;
         }
         assert_eq!(
             client.settle_closed().await.map_err(|error| error.errno()),
-            Err(errno::EIO)
+            Err(errno::ETIMEDOUT)
         );
-        let renamed = maildir.rename("late", "late").await;
-        assert_eq!(renamed.map_err(|error| error.errno()), Err(errno::EIO));
-        ensure!(maildir.check(other, &ways).await? == 0);
+        maildir.io.sleep(Duration::from_secs(300)).await;
+        let names = format!(
+            "? r(Name) :- dentry({}, Name), Name == \"0\" || Name == \"1\";",
+            maildir.new
+        );
+        ensure!(other.query(&names, 9).await?.rows.is_empty());
+        for datanode in DATANODES {
+            world.partition("user", datanode, false);
+        }
+        maildir.io.sleep(Duration::from_secs(60)).await;
+        client.settle_closed().await?;
+        ensure!(maildir.check(other, &ways).await? == ways.len());
         Ok(())
     })
 }

@@ -13,6 +13,7 @@ use crate::sync::Mutex;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{Answer, Caller, ClusterId, Ino, ReadOp};
 use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 /// Asks all partitions to free space, and returns whether any may do so.
@@ -24,6 +25,8 @@ pub struct Blocks {
     pub bundles: Arc<Bundles>,
     layouts: Mutex<HashMap<Ino, Weak<Layout>>>,
     pub closed: Mutex<ClosedFiles>,
+    /// Until this monotonic time, any block may have data from an earlier process that is not on disk.
+    pub inherited_until_ns: AtomicU64,
     pub commits: Mutex<RecentCommits>,
     pub tails: Mutex<Tails>,
     /// The partitions share the DataNodes, so a writer may have to wait for the deleted files of another.
@@ -45,6 +48,7 @@ impl Blocks {
             bundles: Arc::default(),
             layouts: Mutex::default(),
             closed: Mutex::default(),
+            inherited_until_ns: AtomicU64::new(0),
             commits: Mutex::default(),
             tails: Mutex::default(),
             reclaim_elsewhere,
@@ -102,7 +106,7 @@ impl Blocks {
             .meta
             .io
             .mono_ns()
-            .saturating_sub(nanos(self.meta.timeout.min(limits::BACKGROUND_DEADLINE)));
+            .saturating_sub(nanos(self.meta.timeout.min(limits::COMMIT_AGE)));
         self.commits.lock().expire(oldest_ns);
         let mut layouts = self.layouts.lock();
         layouts.retain(|_, layout| layout.strong_count() > 0);

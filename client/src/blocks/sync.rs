@@ -5,6 +5,7 @@ use crate::blocks::layer::Blocks;
 use crate::blocks::layout::Layout;
 use crate::blocks::pool::Pool;
 use crate::blocks::unsynced::Unsynced;
+use crate::limits;
 use crate::retry::Deadline;
 use boomfs_io::Boxed;
 use boomfs_wire::{
@@ -12,6 +13,8 @@ use boomfs_wire::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The result of syncing one block.
@@ -192,6 +195,35 @@ impl Blocks {
         self.closed.lock().forget(ino, &removed);
         blocks.retain(|start, _| !removed.contains_key(start));
         moved
+    }
+
+    fn inherited_for(&self) -> Duration {
+        let until_ns = self.inherited_until_ns.load(Ordering::Relaxed);
+        Duration::from_nanos(until_ns.saturating_sub(self.meta.io.mono_ns()))
+    }
+
+    pub fn may_have_inherited(&self) -> bool {
+        !self.inherited_for().is_zero()
+    }
+
+    /// Syncs what an earlier process may have written to a file. For all files, or if that fails, waits until the DataNodes
+    /// have done so by themselves.
+    pub async fn sync_inherited(&self, ino: Option<Ino>) {
+        if !self.may_have_inherited() {
+            return;
+        }
+        if let Some(ino) = ino
+            && let Ok(found) = Layout::new(ino)
+                .locations(&self.meta, 0..limits::FILE_SIZE)
+                .await
+        {
+            let stored = || found.blocks.values().filter(|at| at.length > 0);
+            let status = sync_blocks(&self.pool, stored(), self.meta.deadline()).await;
+            if stored().all(|at| status.get(&at.block).is_some_and(SyncStatus::is_synced)) {
+                return;
+            }
+        }
+        self.meta.io.sleep(self.inherited_for()).await;
     }
 
     /// Syncs the data that earlier writers left unsynced. Returns false if a replica failed.

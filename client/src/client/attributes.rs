@@ -95,7 +95,7 @@ impl Client {
         Box::pin(async move {
             let deadline = self.own.meta.deadline();
             loop {
-                if let Some(writer) = slot.current().filter(|writer| writer.has_lease()) {
+                if let Some(writer) = slot.current().filter(|writer| writer.is_current()) {
                     if !self.expected.is_empty() {
                         return Err(unchecked_paths("set attributes"));
                     }
@@ -115,7 +115,8 @@ impl Client {
                 }
                 // A writer that started during the truncation would have the old length.
                 let _guard = slot.lock_lease(&self.own.meta.io, deadline).await?;
-                if slot.current().is_none_or(|writer| !writer.has_lease()) {
+                slot.forget_lost();
+                if slot.current().is_none_or(|writer| !writer.is_current()) {
                     return self.set_without_writer(caller, at, &set).await;
                 }
             }

@@ -51,7 +51,7 @@ impl Client {
     /// Waits until all locally completed operations are committed, in every partition.
     ///
     /// # Errors
-    /// EIO, reported once, if any of them was lost or rejected; ETIMEDOUT.
+    /// EIO, reported once, after a conflict or if a closed file could not be stored; ETIMEDOUT.
     pub async fn settle(&self) -> Result<(), Error> {
         let mut result = Ok(());
         for layers in self.router.all() {
@@ -63,7 +63,12 @@ impl Client {
     /// Like [`Client::settle`], but first waits for the background closes in progress.
     pub async fn settle_closed(&self) -> Result<(), Error> {
         for layers in self.router.all() {
-            layers.files.closings.wait().await;
+            let (pool, within) = (&layers.blocks.pool, layers.meta.timeout);
+            let closed = pool.unless_stalled(within, layers.files.closings.wait());
+            let who = "the cluster has not accepted the files that were closed earlier";
+            closed
+                .await
+                .ok_or_else(|| Error::timed_out("store closed files", within, who))?;
         }
         self.settle().await
     }
@@ -71,7 +76,9 @@ impl Client {
     /// Waits like [`Client::settle_closed`], but leaves any failure for the next `fsync` to report.
     pub async fn wait_closed(&self) {
         for layers in self.router.all() {
-            layers.files.closings.flush().await;
+            let (pool, within) = (&layers.blocks.pool, layers.meta.timeout);
+            pool.unless_stalled(within, layers.files.closings.flush())
+                .await;
         }
     }
 

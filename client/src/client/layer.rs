@@ -3,10 +3,12 @@
 use crate::config::Config;
 use crate::error::Error;
 use crate::files::tasks::{flush_many, force_close};
+use crate::journal::layer::Journal;
+use crate::limits;
 use crate::partitions::layer::{Layers, Router};
 use crate::traffic::Traffic;
 use boomfs_io::{Boxed, Io};
-use boomfs_wire::{Answer, At, Caller, ClusterId, Ino, Op, ReadOp, SessionId};
+use boomfs_wire::{Answer, At, Caller, ClusterId, Ino, Op, ReadOp, SessionId, errno};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -35,17 +37,22 @@ impl Client {
     /// # Errors
     /// ETIMEDOUT if no leader is reachable, or the NameNode's reason for refusing the connection.
     pub async fn connect(io: Io, config: Config) -> Result<Client, Error> {
-        Client::start(io, config, false).await
+        Client::start(io, config, false, Journal::default()).await
     }
 
     /// Like [`Client::connect`], but without a session. An observer can only read and query.
     pub async fn observer(io: Io, config: Config) -> Result<Client, Error> {
-        Client::start(io, config, true).await
+        Client::start(io, config, true, Journal::default()).await
     }
 
-    fn start(io: Io, config: Config, observer: bool) -> Boxed<'static, Result<Client, Error>> {
+    pub(super) fn start(
+        io: Io,
+        config: Config,
+        observer: bool,
+        journal: Journal,
+    ) -> Boxed<'static, Result<Client, Error>> {
         Box::pin(async move {
-            let router = Router::connect(io, config, observer).await?;
+            let router = Router::connect(io, config, observer, journal).await?;
             Ok(Client {
                 own: router.first.clone(),
                 router,
@@ -96,7 +103,9 @@ impl Client {
         for layers in self.router.all().skip(1) {
             result = result.and(close(&layers).await);
         }
-        result.and(close(first).await)
+        result = result.and(close(first).await);
+        first.meta.journal.close().await;
+        result
     }
 
     /// Runs a command exactly once, even across reconnects and NameNode restarts.
@@ -153,8 +162,40 @@ impl Client {
     }
 }
 
-async fn close(Layers { meta, files, .. }: &Layers) -> Result<(), Error> {
+async fn close(
+    Layers {
+        meta,
+        files,
+        durability,
+        ..
+    }: &Layers,
+) -> Result<(), Error> {
     let mut result = flush_many(files.table.writers(), force_close).await;
+    if meta.journal.is_enabled() && result.is_ok() {
+        let _ = meta.wait_committed().await;
+        let saving = files.lost_found.save();
+        files.blocks.pool.unless_stalled(meta.timeout, saving).await;
+        // What is not confirmed stays in the journal, for the next mount.
+        let _ = meta
+            .io
+            .timeout(limits::LAST_SYNC, durability.check(true))
+            .await;
+    }
+    // The next client resumes the session, or reclaims it.
+    if meta.journal.read(|saved| !saved.is_empty()) {
+        meta.session.stop();
+        let cause = result
+            .err()
+            .map_or_else(String::new, |why| format!(": {why}"));
+        let kept = meta.journal.path().map_or_else(String::new, |path| {
+            format!(
+                "; they stay in {}, and the next mount stores them",
+                path.display()
+            )
+        });
+        let why = format!("some changes are not stored{cause}{kept}");
+        return Err(Error::data(errno::EIO, "close the client", why));
+    }
     // The last read times are not worth a long wait.
     let _ = meta.io.timeout(LAST_REPORT, files.reads.send()).await;
     if meta.session.id() != SessionId(0) {

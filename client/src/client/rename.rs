@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::files::tasks::flush_before;
 use crate::partitions::layer::Layers;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
+use std::sync::Arc;
 
 impl Client {
     /// Renames an entry and returns its attributes. With `no_replace`, an existing target is EEXIST; with `exchange`,
@@ -63,7 +64,7 @@ impl Client {
         let has_work = |layers: &Layers| {
             let may_flush = match no_replace {
                 true => layers.blocks.pool.budgets.writers() > 0,
-                false => !layers.files.is_quiet(),
+                false => !layers.files.is_quiet() || layers.blocks.may_have_inherited(),
             };
             may_flush || layers.meta.has_incomplete_files()
         };
@@ -93,12 +94,15 @@ impl Client {
     ) -> Result<(), Error> {
         let (ino, layers) = (moved.ino, self.router.known(moved.ino));
         let concerned = layers.files.table.writer(ino).is_some()
-            || layers.blocks.closed.lock().get(ino).is_some();
+            || layers.blocks.closed.lock().get(ino).is_some()
+            || layers.blocks.may_have_inherited();
         if moved.kind != Kind::File || !concerned || self.lookup(caller, to, false).await.is_err() {
             return Ok(());
         }
         layers.blocks.closed.lock().note_replacement();
-        self.sync_file(caller, ino).await
+        self.sync_file(caller, ino).await?;
+        self.sync_inherited(Some(ino)).await;
+        Ok(())
     }
 
     /// Orders the data of a file that is still open before its new name, and fails if a closed file is incomplete. The
@@ -107,16 +111,19 @@ impl Client {
         let layers = self.router.known(ino);
         let files = &layers.files;
         if let Some((slot, writer)) = files.table.writer(ino)
-            && writer.has_lease()
+            && writer.is_current()
             && !writer.is_closing_in_background()
             && writer.state().has_unsent()
         {
             let closing = files.closings.start(&files.table, ino).await;
-            let flushed = flush_before((slot, writer));
+            let flush = {
+                let occupied = (Arc::clone(&slot), writer);
+                move || flush_before(occupied.clone())
+            };
             match closing {
-                None => flushed.await?,
+                None => flush().await?,
                 Some(closing) => drop(boomfs_io::spawn(async move {
-                    if flushed.await.is_err() {
+                    if slot.patiently(flush).await.is_err() {
                         closing.failed();
                     }
                 })),

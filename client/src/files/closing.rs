@@ -50,7 +50,7 @@ pub struct BackgroundClose {
 }
 
 impl BackgroundClose {
-    /// Records that the close lost data. The next sync reports the error, as does a rename or link of the file, and
+    /// Records that the data cannot be stored. The next sync reports the error, as does a rename or link of the file, and
     /// closes are synchronous for a while.
     pub fn failed(&self) {
         let until_ns = self.closings.meta.io.mono_ns() + nanos(limits::CLOSING_PAUSE);
@@ -119,6 +119,20 @@ impl BackgroundCloses {
         }
     }
 
+    /// Counts a file from the journal of an earlier process as a background close.
+    pub fn adopt(self: &Arc<Self>, ino: Ino) -> BackgroundClose {
+        let mut state = self.state.lock();
+        state.last += 1;
+        let number = state.last;
+        state.in_flight.insert(number);
+        BackgroundClose {
+            closings: Arc::clone(self),
+            ino,
+            number,
+            bytes: 0,
+        }
+    }
+
     /// Starts a background close, if the file qualifies.
     pub async fn start(self: &Arc<Self>, table: &FileTable, ino: Ino) -> Option<BackgroundClose> {
         loop {
@@ -149,7 +163,8 @@ impl BackgroundCloses {
                 CloseStart::No => return None,
                 CloseStart::Later => {
                     let _urgent = self.meta.urgently();
-                    finished.await;
+                    let (pool, within) = (&writer.pool, writer.timeout);
+                    pool.unless_stalled(within, finished).await?;
                 }
             }
         }
@@ -204,7 +219,12 @@ impl BackgroundCloses {
             return;
         }
         let _pause = self.meta.pause_delegations(dir);
-        // A longer delay would cost the session, and with it all uncommitted work.
+        self.return_all().await;
+    }
+
+    /// The caller must have paused delegations.
+    pub async fn return_all(&self) {
+        // A longer delay would cost the session.
         let _ = self
             .meta
             .io

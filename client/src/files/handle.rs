@@ -23,7 +23,7 @@ use tokio::sync::OwnedRwLockWriteGuard;
 /// handle that is dropped without [`close`](FileWriter::close) is closed in the background, and errors are only logged.
 ///
 /// # Errors
-/// Write errors are sticky: every later write, sync and close fails, even through new opens, until all opens are
+/// Without a journal, which only mounts have, write errors are sticky: every later write, sync and close fails, even through new opens, until all opens are
 /// closed. A lease that cannot be reclaimed after an outage is a sticky error too, but does not affect new opens.
 /// Methods that change the file can also fail like [`write_at`](FileWriter::write_at).
 #[derive(Clone)]
@@ -230,14 +230,8 @@ async fn close(handle: FileWriter) -> Result<(), Error> {
     };
     if !slot.close(opens) {
         slot.flush_with(opens, Flush::ToMemory).await
-    } else if own_writer().is_some() {
-        let _guard = slot.lease_lock.lock().await;
-        match own_writer() {
-            // The file was reopened meanwhile.
-            Some(writer) if opens.is_open() => writer.flush().await,
-            Some(writer) => slot.end(&writer).await,
-            None => opens.check(),
-        }
+    } else if let Some(writer) = own_writer() {
+        slot.retire(&writer).await
     } else {
         opens.check()
     }

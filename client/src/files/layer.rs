@@ -3,6 +3,7 @@
 use crate::blocks::layer::Blocks;
 use crate::files::closing::BackgroundCloses;
 use crate::files::locks::manager::{Locks, SharedLockState};
+use crate::files::lost_found::LostFound;
 use crate::files::prefetch::Prefetches;
 use crate::files::read_reports::ReadReports;
 use crate::files::table::FileTable;
@@ -28,6 +29,7 @@ pub struct Files {
     pub locks: Arc<Locks>,
     pub reads: Arc<ReadReports>,
     pub(super) prefetches: Prefetches,
+    pub lost_found: Arc<LostFound>,
 }
 
 impl Files {
@@ -38,7 +40,12 @@ impl Files {
         let files = Arc::new(Files {
             meta: Arc::clone(meta),
             blocks: Arc::clone(blocks),
-            writeback: Arc::new(Writeback::new(Arc::clone(pool), Arc::clone(&table))),
+            writeback: Arc::new(Writeback::new(
+                Arc::clone(pool),
+                Arc::clone(&table),
+                meta.journal.clone(),
+            )),
+            lost_found: Arc::new(LostFound::new(Arc::clone(blocks))),
             closings: Arc::clone(&closings),
             locks: Arc::new(Locks::new(
                 Arc::clone(blocks),
@@ -80,7 +87,7 @@ impl Files {
             let _guard = slot.lease_lock.lock().await;
             let same = slot.current().filter(|now| Arc::ptr_eq(now, &writer));
             if let Some(writer) = same {
-                // An error stays with the file's opens.
+                // An error stays with the file's opens, or the NameNode repeats the recall.
                 let _ = slot.end(&writer).await;
             }
         } else if let Ok(_guard) = slot.lease_lock.try_lock() {
@@ -98,6 +105,11 @@ async fn maintain(files: Weak<Files>, io: Io) {
             writer.close_idle_pipelines();
         }
         files.writeback.schedule();
+        files.meta.journal.maintain();
+        if files.meta.journal.read(|saved| !saved.conflicts.is_empty()) {
+            let lost_found = Arc::clone(&files.lost_found);
+            boomfs_io::spawn(async move { lost_found.save_unless_busy().await });
+        }
         files.blocks.prune();
         if files.blocks.pool.health.take_due() {
             boomfs_io::spawn(Arc::clone(&files.blocks).refresh_health());
@@ -111,6 +123,7 @@ async fn maintain(files: Weak<Files>, io: Io) {
         if !due.is_empty() {
             boomfs_io::spawn(Arc::clone(&files.blocks).forget_synced(due));
         }
+        files.meta.journal.measure_room(&io).await;
     }
 }
 
@@ -136,6 +149,10 @@ async fn serve_recalls(files: Weak<Files>, session: Arc<Session<Cache>>, io: Io)
                     !writer.has_ended()
                 });
                 boomfs_io::spawn(flush_many(writers, force_close));
+            }
+            Recall::Replay => {
+                let meta = Arc::clone(&files.meta);
+                boomfs_io::spawn(async move { meta.replay().await });
             }
             Recall::Flush => {
                 boomfs_io::spawn(async move { files.closings.flush_for_reader().await });

@@ -16,7 +16,9 @@ use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::opens::Opens;
 use crate::files::writer::flush::Flush;
+use crate::files::writer::restart::is_lack_of_space;
 use crate::files::writer::shared::Writer;
+use crate::limits;
 use crate::retry::Deadline;
 use crate::sync::Mutex;
 use boomfs_io::{Boxed, Io};
@@ -129,14 +131,64 @@ impl Slot {
         })
     }
 
-    /// Removes the writer if its session expired.
+    /// Removes the writer after a conflict, or if it has lost its lease and the journal has no writes for it to store.
     pub fn forget_lost(&self) {
-        if let Some(writer) = self.current()
-            && !writer.has_lease()
-            && !writer.has_ended()
-        {
+        let is_lost = |writer: &Arc<Writer>| {
+            let has_conflict = writer.is_journaled() && writer.state().failed.is_some();
+            (has_conflict || !writer.is_current()) && !writer.has_ended()
+        };
+        let Some(writer) = self.current().filter(is_lost) else {
+            return;
+        };
+        // A write in progress may still reach the journal.
+        let gate = writer.gate.try_write();
+        if !writer.is_journaled() || gate.is_ok() && is_lost(&writer) {
             writer.lose();
             self.leave(&writer);
+        }
+    }
+
+    /// Repeats a step while it fails in a way that leaves the writer's data in the journal and can pass by itself.
+    pub async fn patiently<F>(&self, step: impl Fn() -> F) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        loop {
+            let result = step().await;
+            let waits = |writer: &Arc<Writer>| match &result {
+                Ok(()) => false,
+                Err(error) => writer.is_retrying() && !is_lack_of_space(error),
+            };
+            match self.current().filter(waits) {
+                Some(writer) => writer.pool.io.sleep(limits::STORE_RETRY).await,
+                None => return result,
+            }
+        }
+    }
+
+    /// Finishes a writer that no open uses any more, however long that takes. After an error for lack of space, that
+    /// goes on in the background.
+    pub async fn retire(self: &Arc<Self>, writer: &Arc<Writer>) -> Result<(), Error> {
+        let result = self.patiently(|| self.end_if_current(writer)).await;
+        if result.is_err() && writer.is_retrying() {
+            let (slot, writer) = (Arc::clone(self), Arc::clone(writer));
+            boomfs_io::spawn(async move {
+                while writer.is_retrying() {
+                    writer.pool.io.sleep(limits::STORE_RETRY).await;
+                    if slot.end_if_current(&writer).await.is_ok() {
+                        break;
+                    }
+                }
+            });
+        }
+        result
+    }
+
+    async fn end_if_current(&self, writer: &Arc<Writer>) -> Result<(), Error> {
+        let _guard = self.lease_lock.lock().await;
+        match self.current().filter(|now| Arc::ptr_eq(now, writer)) {
+            Some(writer) => self.end(&writer).await,
+            None => writer.opens.check(),
         }
     }
 
@@ -144,6 +196,9 @@ impl Slot {
     pub fn end<'a>(&'a self, writer: &'a Arc<Writer>) -> Boxed<'a, Result<(), Error>> {
         Box::pin(async move {
             let result = writer.finish().await;
+            if !writer.has_ended() {
+                return result;
+            }
             if let Err(error) = &result {
                 // Opens that are newer than the writer may have written through it too.
                 let has_lost = writer.state().has_lost();
@@ -220,7 +275,7 @@ impl FileTable {
     /// The file's writer, if its lease is still valid.
     pub fn lease_holder(&self, ino: Ino) -> Option<Arc<Writer>> {
         let (_, writer) = self.writer(ino)?;
-        Some(writer).filter(|writer| writer.has_lease())
+        Some(writer).filter(|writer| writer.is_current())
     }
 
     pub fn writers(&self) -> Vec<Occupied> {

@@ -6,9 +6,11 @@ use crate::files::handle::{FileWriter, HasMoreParts};
 use crate::files::opens::LeasePeriod;
 use crate::files::read::FileReader;
 use crate::files::tasks::run_detached;
+use crate::files::writer::buffer::Place;
 use crate::files::writer::copy::CopySource;
 use crate::files::writer::flush::Flush;
 use crate::files::writer::shared::{WriteOutcome, Writer};
+use crate::limits;
 use crate::metadata::setattr::SetAttr;
 use boomfs_io::Boxed;
 use boomfs_wire::Ino;
@@ -45,7 +47,7 @@ impl FileWriter {
     pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<WriteOutcome, Error> {
         let (writer, _gate) = self.acquire().await?;
         check_written("write", writer.ino, writer.block_size, offset, data.len())?;
-        self.put(&writer, offset, &data).await?;
+        self.put(&writer, Place::At(offset), &data).await?;
         Ok(writer.wrote(offset))
     }
 
@@ -70,19 +72,10 @@ impl FileWriter {
             None => self.acquire().await?,
         };
         writer.check("append")?;
-        let offset = {
-            let mut state = writer.state();
-            let (ino, block_size) = (writer.ino, writer.block_size);
-            let end = check_written("append", ino, block_size, state.size, data.len())?;
-            // Reserves the range, since the write may have to wait for buffer space.
-            std::mem::replace(&mut state.size, end)
+        let offset = match self.open.files.meta.journal.earlier_append() {
+            Some(offset) => offset,
+            None => self.put_at_end(&writer, &data).await?,
         };
-        let put = self.put(&writer, offset, &data).await;
-        put.inspect_err(|_| {
-            writer
-                .state()
-                .cancel_append(offset..offset + data.len() as u64)
-        })?;
         if sync {
             // A separate fsync call would unpin the lease.
             let syncing = Arc::clone(&writer);
@@ -153,6 +146,13 @@ impl FileWriter {
         })
     }
 
+    /// Like [`flush`](FileWriter::flush), for a close that has already returned. It fails only for lack of space or after
+    /// a conflict.
+    #[doc(hidden)]
+    pub async fn flush_patiently(&self) -> Result<(), Error> {
+        self.open.slot.patiently(|| self.flush()).await
+    }
+
     /// Like [`flush`](FileWriter::flush), and syncs the data to the disk of every replica.
     pub fn fsync(&self) -> Boxed<'static, Result<(), Error>> {
         self.sync(Flush::ToDisk)
@@ -197,8 +197,24 @@ impl FileWriter {
         reader.read_at(offset, len).await
     }
 
-    async fn put(&self, writer: &Arc<Writer>, offset: u64, data: &Bytes) -> Result<(), Error> {
-        let put = pin!(writer.put(offset, data, || self.reclaim()));
+    async fn put_at_end(&self, writer: &Arc<Writer>, data: &Bytes) -> Result<u64, Error> {
+        let reserved = {
+            let mut state = writer.state();
+            let (ino, block_size) = (writer.ino, writer.block_size);
+            let end = check_written("append", ino, block_size, state.size, data.len())?;
+            // Several packets may have to wait for buffer space, and other appends must not come between them.
+            (data.len() as u64 > limits::PACKET)
+                .then(|| std::mem::replace(&mut state.size, end)..end)
+        };
+        let Some(reserved) = reserved else {
+            return self.put(writer, Place::End, data).await;
+        };
+        let put = self.put(writer, Place::At(reserved.start), data).await;
+        put.inspect_err(|_| writer.state().cancel_append(reserved))
+    }
+
+    async fn put(&self, writer: &Arc<Writer>, place: Place, data: &Bytes) -> Result<u64, Error> {
+        let put = pin!(writer.put(place, data, || self.reclaim()));
         self.open.slot.in_foreground(put).await
     }
 

@@ -4,6 +4,7 @@
 use crate::blocks::pool::Pool;
 use crate::files::table::FileTable;
 use crate::files::writer::shared::Writer;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;
@@ -14,6 +15,7 @@ use std::sync::{Arc, Weak};
 pub struct Writeback {
     pool: Arc<Pool>,
     table: Arc<FileTable>,
+    journal: Journal,
     queue: Mutex<Queue>,
 }
 
@@ -26,9 +28,13 @@ struct Queue {
 }
 
 impl Writeback {
-    pub fn new(pool: Arc<Pool>, table: Arc<FileTable>) -> Writeback {
-        let queue = Mutex::default();
-        Writeback { pool, table, queue }
+    pub fn new(pool: Arc<Pool>, table: Arc<FileTable>, journal: Journal) -> Writeback {
+        Writeback {
+            pool,
+            table,
+            journal,
+            queue: Mutex::default(),
+        }
     }
 
     /// The next file for a worker. After `None` the worker must exit.
@@ -41,7 +47,7 @@ impl Writeback {
 
     fn is_low_on_memory(&self) -> bool {
         let dirty = &self.pool.budgets.dirty;
-        dirty.used() >= dirty.capacity() / 4 * 3
+        dirty.used() >= dirty.capacity() / 4 * 3 || self.journal.is_filling()
     }
 
     /// Rebuilds the queue and starts workers for it.

@@ -1,7 +1,7 @@
 //! The writer of one file, which exists while the client holds the file's write lease.
 
 mod attempt;
-mod buffer;
+pub mod buffer;
 mod cache;
 mod commit;
 pub mod copy;
@@ -11,7 +11,9 @@ mod outage;
 mod overwrite;
 mod read;
 mod recovery;
+mod reservation;
 mod resize;
+pub mod restart;
 mod sender;
 pub mod shared;
 mod space;

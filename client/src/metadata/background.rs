@@ -3,19 +3,20 @@
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::metadata::layer::Metadata;
-use crate::metadata::revoked::Claim;
 use crate::retry::Deadline;
 use boomfs_wire::{Ino, errno};
 use std::sync::Arc;
 
 impl Metadata {
     /// Makes later renames and links wait for the file's buffered data. Returns the number of the close, for
-    /// [`Metadata::end_close`], or `None` if the session has expired.
-    pub fn begin_close(&self, ino: Ino, epoch: u64) -> Option<u64> {
-        let mut state = self.state();
-        state
-            .holds(Claim::Lease(ino), epoch)
-            .then(|| state.hooks.closes.begin(ino))
+    /// [`Metadata::end_close`].
+    pub fn begin_close(&self, ino: Ino) -> u64 {
+        self.state().hooks.closes.begin(ino)
+    }
+
+    /// The number of the file's last pending close.
+    pub fn pending_close(&self, ino: Ino) -> Option<u64> {
+        self.state().hooks.closes.last_of(ino)
     }
 
     /// Whether a rename or link waits for a background close.
@@ -29,11 +30,17 @@ impl Metadata {
         if closes.is_holding() {
             self.session.work.notify_one();
         }
-        closes.end(ino, number);
+        closes.commit(ino, number);
     }
 
-    /// Records that a closed file lost data, and withdraws the commands that would publish it. [`Metadata::settle`]
-    /// reports the loss.
+    /// Records that all of the file's data is stored.
+    pub fn finish_closes(&self, ino: Ino) {
+        self.end_close(ino, u64::MAX);
+        self.state().hooks.closes.committed(ino);
+    }
+
+    /// Records that the data of a closed file cannot be stored, and keeps the commands that would publish it from running.
+    /// [`Metadata::settle`] reports that.
     pub fn fail_close(&self, ino: Ino) {
         self.state().fail_close(ino);
         self.session.work.notify_one();
@@ -80,7 +87,7 @@ impl Metadata {
         self.state().hooks.closes.has_incomplete_files()
     }
 
-    /// Fails once if an inode that is about to get a name lost data after its `close` had returned. A directory may
+    /// Fails once if an inode that is about to get a name was not stored after its `close` had returned. A directory may
     /// contain any file.
     pub fn check_complete(&self, ino: Ino, is_directory: bool) -> Result<(), Error> {
         let closes = &mut self.state().hooks.closes;
@@ -91,7 +98,7 @@ impl Metadata {
         if !is_incomplete {
             return Ok(());
         }
-        let why = "data was lost after its file was closed; see the mount's log, and write the file again";
+        let why = "a file could not be stored after it was closed; see the mount's log";
         let what = Subject::ino("rename or link", ino);
         Err(Error::data(errno::EIO, what, why))
     }

@@ -1,6 +1,10 @@
 //! Keeps delegations and leases consistent with the session's command queue. No I/O.
 
 use crate::describe::{Subject, at_inode};
+use crate::journal::call::KernelCall;
+use crate::journal::contents::Doubt;
+use crate::journal::layer::Journal;
+use crate::journal::record::{Change, Operation, Position, Precondition};
 use crate::limits;
 use crate::metadata::closes::{Closes, is_barrier, precedes_data, stores_data};
 use crate::metadata::delegations::Delegations;
@@ -63,11 +67,14 @@ pub struct Tag {
     returns: u64,
     /// For a barrier, the last background close that it waits for.
     after_close: u64,
+    /// The operation may conflict with another client. It keeps its place in the queue, but only `replay.rs` runs it.
+    pub(super) needs_check: bool,
 }
 
 /// The metadata state that is guarded by the session's lock.
 #[derive(Default)]
 pub struct Cache {
+    pub(super) journal: Journal,
     pub(super) delegations: Delegations,
     pub(super) leases: Leases,
     pub(super) flushes: Flushes,
@@ -76,6 +83,8 @@ pub struct Cache {
     revoked: Revoked,
     /// The session was reclaimed, and the writers have not been told.
     pub(super) was_reclaimed: bool,
+    /// Operations need a check, and no task has been told.
+    pub(super) needs_replay: bool,
     /// Files whose locks another client changed (false) or wants (true).
     pub(super) lock_notices: BTreeMap<Ino, bool>,
     /// Notified when a recall arrives.
@@ -92,6 +101,48 @@ pub struct Cache {
 impl Hooks for Cache {
     type Tag = Tag;
 
+    fn started(
+        &mut self,
+        journal: &Journal,
+        sent: &mut BTreeMap<u64, Command<Tag>>,
+        queued: &mut VecDeque<Command<Tag>>,
+    ) {
+        self.journal = journal.clone();
+        let (operations, mut files) = journal.read(|saved| {
+            let files = saved.files.iter();
+            let firsts =
+                files.filter_map(|(ino, file)| Some((file.extents.front()?.position, *ino)));
+            (saved.operations.clone(), BTreeSet::from_iter(firsts))
+        });
+        let mut sent: BTreeMap<_, _> = sent
+            .values_mut()
+            .filter_map(|command| Some((command.mark.operation?, command)))
+            .collect();
+        for (id, (operation, doubt)) in operations {
+            // Whether a file was closed is unknown, so a barrier waits for all that were written before it.
+            while let Some((_, file)) = files.first().filter(|(first, _)| *first < id) {
+                self.closes.begin(*file);
+                files.pop_first();
+            }
+            let mut command = self.acknowledged(operation, Some(id));
+            // The cache does not have the directory, and the session is about to return its delegations.
+            if let Op::Mkdir { lend, .. } = &mut command.op {
+                *lend = false;
+            }
+            command.tag.needs_check = doubt != Doubt::None;
+            self.needs_replay |= command.tag.needs_check;
+            match sent.remove(&id) {
+                // It may be an attempt that differs from the operation.
+                Some(sent) => (sent.tag.prediction, sent.reply) = (command.tag.prediction, None),
+                None => self.enqueue(command, queued),
+            }
+        }
+        for (_, file) in files {
+            self.closes.begin(file);
+        }
+        self.delegations.evict_all();
+    }
+
     fn connected(&mut self, block_size: u64, replication: u32) {
         (self.delegations.block_size, self.delegations.replication) = (block_size, replication);
         self.flushes.reconnect();
@@ -104,9 +155,13 @@ impl Hooks for Cache {
         command.at_ns = self.delegations.observe(&mut command.op, mono_ns);
         // The cache reflects these commands, or waits for their replies.
         command.must_send = command.at_ns.is_some()
+            || command.mark.stores.is_some()
             || matches!(
                 command.op,
-                Op::ReturnLoans | Op::DelegateExisting { .. } | Op::PrepareFile { .. }
+                Op::ReturnLoans
+                    | Op::DelegateExisting { .. }
+                    | Op::PrepareFile { .. }
+                    | Op::ReleaseLease { .. }
             );
         command.tag.returns = self.delegations.returns;
         if let Op::SetAttr {
@@ -126,7 +181,7 @@ impl Hooks for Cache {
             return queue.insert(held.unwrap_or(0), command);
         }
         if self.closes.is_holding() {
-            if let Some(file) = stores_data(&command.op) {
+            if let Some(file) = self.stored_file(&command.op) {
                 return self.overtake(command, file, queue);
             }
             if let Op::Create { ino, .. } = &command.op {
@@ -137,11 +192,11 @@ impl Hooks for Cache {
     }
 
     fn is_held(&self, command: &Command<Tag>) -> bool {
-        self.closes.is_pending(command.tag.after_close)
+        command.tag.needs_check || self.awaits_data(command)
     }
 
     fn overtakes(&self, op: &Op) -> bool {
-        stores_data(op).is_some() && self.closes.is_holding()
+        self.closes.is_holding() && self.stored_file(op).is_some()
     }
 
     fn replied(&mut self, command: &Command<Tag>, reply: Reply) -> Result<Answer, Failure> {
@@ -191,6 +246,7 @@ impl Hooks for Cache {
                         self.leases.returned(*ino, reply.seq, reply.acked);
                     }
                     self.delegations.allocated(attr);
+                    self.closes.committed(*ino);
                 }
                 Op::Mkdir { at, lend: true, .. } if !is_declined => {
                     if let Some(name) = at.path.first() {
@@ -208,11 +264,23 @@ impl Hooks for Cache {
         result
     }
 
+    fn rejected(&mut self, mut command: Command<Tag>, queued: &mut VecDeque<Command<Tag>>) {
+        self.mispredictions += 1;
+        let subject = Subject::of(&command.op);
+        tracing::warn!("{subject}: completed locally but rejected by the NameNode");
+        let id = command.mark.operation;
+        let is_earlier = |other: &Command<Tag>| other.tag.needs_check && other.mark.operation < id;
+        let at = queued.iter().rposition(is_earlier).map_or(0, |at| at + 1);
+        // Those behind it may depend on it, but the data that it has waited for is already on its way.
+        command.tag.after_close = 0;
+        queued.insert(at, command);
+        self.check_all(queued);
+    }
+
     fn discarded(&mut self, tag: Tag) {
         if let Some(prediction) = tag.prediction {
             self.delegations
                 .decided(prediction.ticket, &prediction.changes);
-            self.defer_error("the session has ended");
         }
     }
 
@@ -283,25 +351,13 @@ impl Hooks for Cache {
     }
 
     fn session_lost(&mut self, queued: &mut VecDeque<Command<Tag>>) {
-        let lost = self.delegations.undecided();
-        if lost > 0 {
-            tracing::error!("{lost} uncommitted metadata changes are lost with the session");
-        }
-        for command in queued {
-            // The cache would not record a delegation that was requested in an earlier session.
-            if let Op::Mkdir { lend, .. } = &mut command.op {
-                *lend = false;
-            }
-            // The data that a barrier publishes may be lost. No session has epoch 0, so it fails.
-            if command.tag.after_close > 0 {
-                command.epoch = Some(0);
-            }
-        }
-        self.closes.lose();
+        forgo_delegations(queued);
+        self.closes.reopen(|file| self.journal.has_writes(*file));
         self.delegations.lose();
         self.leases.lose();
         self.revoked = Revoked::default();
-        self.committed.notify_waiters();
+        self.check_all(queued);
+        self.was_reclaimed = self.journal.is_enabled();
     }
 
     fn session_reclaimed(
@@ -312,38 +368,32 @@ impl Hooks for Cache {
         queued: &mut VecDeque<Command<Tag>>,
     ) {
         let mut files = BTreeSet::from_iter(reclaimed.lost_leases.iter().copied());
-        let mut storing = queued.iter().filter_map(|command| stores_data(&command.op));
-        let loses_data =
-            storing.any(|file| files.contains(&file)) || self.closes.has_any_of(&files);
-        // A rename must not publish lost data, and later operations may depend on that rename.
-        let publishes = queued.iter().any(|command| is_barrier(&command.op));
-        let loses_placeholder = queued
-            .iter()
-            .any(|command| matches!(command.op, Op::Create { ino, .. } if files.contains(&ino)));
-        if reclaimed.lost_delegations || loses_placeholder || loses_data && publishes {
-            self.drop_uncommitted(queued, &mut files);
+        files.extend(self.journal.read(|saved| {
+            let files = saved.files.iter();
+            let unprotected = files.filter(|(_, file)| file.doubt == Doubt::LockLost);
+            Vec::from_iter(unprotected.map(|(ino, _)| *ino))
+        }));
+        if reclaimed.lost_delegations || !files.is_empty() {
+            self.check_all(queued);
+            // Their writers start over, so that none holds a connection budget while it waits for its `Create`.
+            files.extend(queued.iter().filter_map(|command| match command.op {
+                Op::Create { ino, .. } if command.is_acknowledged() => Some(ino),
+                _ => None,
+            }));
         }
-        for command in queued.iter_mut() {
-            if let Some(file) = stores_data(&command.op).filter(|file| files.contains(file)) {
-                self.closes.note_loss(file);
-            }
-            if let Op::Mkdir { lend, .. } = &mut command.op {
-                *lend &= !reclaimed.lost_delegations;
-            }
-        }
+        self.closes
+            .reopen(|file| files.contains(file) && self.journal.has_writes(*file));
         for file in files {
             self.revoked.insert(Claim::Lease(file), epoch, seq);
             self.leases.take_spare(file);
-            if self.closes.end(file, u64::MAX).is_some() {
-                self.closes.note_loss(file);
-            }
         }
         for file in &reclaimed.lost_locks {
             self.revoked.insert(Claim::Locks(*file), epoch, seq);
         }
         if reclaimed.lost_delegations {
             self.revoked.insert(Claim::Delegations, epoch, seq);
-            self.delegations.lose();
+            self.delegations.forget_delegations();
+            forgo_delegations(queued);
         }
         // Other clients may have changed the attributes of files, and the NameNode may have freed empty blocks.
         self.delegations.first_blocks.blocks.clear();
@@ -359,7 +409,16 @@ impl Hooks for Cache {
 
     fn closed(&mut self) {
         self.delegations.first_blocks.blocks.clear();
-        self.closes.lose();
+        self.closes.clear();
+    }
+}
+
+/// The cache would not record a delegation that was requested before the others were lost.
+fn forgo_delegations(queued: &mut VecDeque<Command<Tag>>) {
+    for command in queued {
+        if let Op::Mkdir { lend, .. } = &mut command.op {
+            *lend = false;
+        }
     }
 }
 
@@ -395,6 +454,44 @@ impl Cache {
             true => Err(incomplete_data()),
             false => Ok(()),
         }
+    }
+
+    /// The file whose data a command stores. A writer that has lost its lease needs a new one for that.
+    fn stored_file(&self, op: &Op) -> Option<Ino> {
+        match op {
+            Op::AcquireLease { ino } => Some(*ino).filter(|ino| self.journal.has_writes(*ino)),
+            op => stores_data(op),
+        }
+    }
+
+    /// Whether a barrier waits for a background close.
+    pub(super) fn awaits_data(&self, command: &Command<Tag>) -> bool {
+        self.closes.is_pending(command.tag.after_close)
+    }
+
+    /// Has every queued operation checked before it runs.
+    fn check_all(&mut self, queued: &mut VecDeque<Command<Tag>>) {
+        for command in queued.iter_mut().filter(|next| next.is_acknowledged()) {
+            (command.tag.needs_check, self.needs_replay) = (true, true);
+        }
+        self.delegations.evict_all();
+        self.recalled.notify_one();
+        self.committed.notify_waiters();
+    }
+
+    /// The command for an operation that has completed locally.
+    fn acknowledged(&mut self, operation: Operation, id: Option<Position>) -> Command<Tag> {
+        let prediction = Prediction {
+            answer: Some(operation.answer),
+            ticket: self
+                .delegations
+                .issue_ticket(&operation.op, &operation.changes),
+            changes: operation.changes,
+        };
+        let mut command = Command::<Tag>::new(&operation.caller, operation.op, None);
+        (command.at_ns, command.mark.operation) = (Some(operation.at_ns), id);
+        command.tag.prediction = Some(Box::new(prediction));
+        command
     }
 
     /// Queues a command that stores data of `file` before the first waiting barrier that it may overtake.
@@ -460,39 +557,6 @@ impl Cache {
         command
     }
 
-    /// Makes the locally completed commands and the barriers fail, and collects the files that are now never created.
-    fn drop_uncommitted(&mut self, queued: &mut VecDeque<Command<Tag>>, files: &mut BTreeSet<Ino>) {
-        let mut lost = 0;
-        for command in queued {
-            if let Some(prediction) = &command.tag.prediction {
-                lost += 1;
-                self.revert(&command.op, &prediction.changes);
-                if let Op::Create { ino, .. } = command.op {
-                    files.insert(ino);
-                }
-            } else if !is_barrier(&command.op) {
-                continue;
-            }
-            command.epoch = Some(0);
-        }
-        if lost > 0 {
-            tracing::error!("{lost} uncommitted metadata changes are lost with the session");
-        }
-    }
-
-    /// Forgets what a locally completed command did, apart from the cached entries.
-    fn revert(&mut self, op: &Op, changes: &[Ino]) {
-        match (op, changes) {
-            (Op::Create { ino, .. }, _) => {
-                self.delegations.first_blocks.forget(*ino);
-                self.closes.forget_create(*ino);
-            }
-            // The NameNode still has the delegation, and may recall it.
-            (Op::Rmdir { .. }, [_, dir]) => _ = self.delegations.held.insert(*dir, 0),
-            _ => {}
-        }
-    }
-
     /// Checks a prediction against the NameNode's result.
     fn verify(&mut self, prediction: &Prediction, op: &Op, result: &Result<Answer, Failure>) {
         self.delegations
@@ -500,22 +564,14 @@ impl Cache {
         let subject = Subject::of(op);
         match result {
             Ok(answer) if prediction.matches(answer) => {}
-            Err(_) if prediction.answer.is_none() => {}
+            // An operation in the journal is tried again instead (`Hooks::rejected`).
+            Err(_) => {}
             Ok(answer) => {
                 self.mispredictions += 1;
                 let predicted = &prediction.answer;
                 tracing::error!(
                     "{subject}: completed locally as {predicted:?} but committed as {answer:?}"
                 );
-                self.delegations.evict_all();
-            }
-            Err(failure) => {
-                self.mispredictions += 1;
-                tracing::error!(
-                    "{subject}: completed locally but rejected by the NameNode: {}",
-                    failure.message
-                );
-                self.defer_error(&format!("{subject}: {}", failure.message));
                 self.delegations.evict_all();
             }
         }
@@ -538,6 +594,7 @@ impl State<Cache> {
         if !self.renewals.is_alive(mono_ns) {
             return (Local::Remote, false);
         }
+        let precondition = self.hooks.delegations.precondition(op);
         let local = self.hooks.delegations.apply(caller, op, mono_ns);
         let Local::Done {
             answer,
@@ -559,51 +616,65 @@ impl State<Cache> {
         }
         let last = self.queue.back_mut();
         if last.is_some_and(|last| last.merge(caller, &op, &answer, at_ns)) {
+            self.record_merge(precondition);
             return (Local::Answered(Ok(answer)), false);
         }
-        let prediction = Prediction {
-            answer: Some(answer.clone()),
-            ticket: self.hooks.delegations.issue_ticket(&op, &changes),
+        let call = KernelCall::of(&op).map(|call| call.id);
+        let operation = Operation {
+            caller: caller.clone(),
+            op,
+            at_ns,
+            answer: answer.clone(),
             changes,
+            precondition,
         };
-        let mut command = Command::<Tag>::new(caller, op, Some(self.epoch));
-        command.at_ns = Some(at_ns);
-        command.tag.prediction = Some(Box::new(prediction));
+        let id = self.hooks.journal.record(Change::Completed {
+            operation: Box::new(operation.clone()),
+            replaces: None,
+            call,
+        });
+        let command = self.hooks.acknowledged(operation, id);
         self.enqueue(command, true, mono_ns);
         (Local::Answered(Ok(answer)), true)
     }
 
-    /// Handles a background close that lost data. Barriers whose callers still wait for it fail. If one that was reported
-    /// as successful names the file, it is dropped with all later local operations, which may depend on it.
+    /// Replaces the last operation in the journal by the command into which another has been merged.
+    fn record_merge(&self, precondition: Precondition) -> Option<Position> {
+        let (last, journal) = (self.queue.back()?, &self.hooks.journal);
+        let (prediction, replaces) = (last.tag.prediction.as_ref()?, last.mark.operation);
+        let first =
+            journal.read(|saved| Some(saved.operations.get(&replaces?)?.0.precondition.clone()));
+        let operation = Box::new(Operation {
+            caller: last.caller.clone(),
+            op: last.op.clone(),
+            at_ns: last.at_ns?,
+            answer: prediction.answer.clone()?,
+            changes: prediction.changes.clone(),
+            precondition: first.unwrap_or(precondition),
+        });
+        journal.record(Change::Completed {
+            operation,
+            replaces,
+            call: None,
+        })
+    }
+
+    /// Handles a background close whose data cannot be stored. Barriers whose callers still wait for it fail, and the
+    /// acknowledged ones are checked for whether they name the file.
     pub fn fail_close(&mut self, file: Ino) {
-        let why = format!("data written to inode {file} was lost after the file was closed");
+        let why =
+            format!("inode {file} could not be stored after it was closed; see the mount's log");
         self.hooks.defer_error(&why);
         self.hooks.closes.note_loss(file);
+        self.hooks.closes.committed(file);
         let Some(first) = self.hooks.closes.end(file, u64::MAX) else {
             return;
         };
-        let mut dropped = 0;
-        self.withdraw(|cache, command| {
-            let waits = command.tag.after_close >= first;
-            let Some(prediction) = &command.tag.prediction else {
-                return waits.then(incomplete_data);
-            };
-            let names_file =
-                matches!(&prediction.answer, Some(Answer::Attr(attr)) if attr.ino == file);
-            if dropped == 0 && !(waits && names_file) {
-                return None;
-            }
-            dropped += 1;
-            cache.revert(&command.op, &prediction.changes);
-            Some(incomplete_data())
+        self.withdraw(|_, command| {
+            let waits = command.reply.is_some() && command.tag.after_close >= first;
+            waits.then(incomplete_data)
         });
-        if dropped > 0 {
-            tracing::error!(
-                "{why}; its new name is dropped, {dropped} uncommitted metadata changes in all"
-            );
-            self.hooks.delegations.evict_all();
-            self.hooks.committed.notify_waiters();
-        }
+        self.hooks.check_all(&mut self.queue);
     }
 
     /// What uncommitted commands may change. The entries of a cached directory already reflect them.
@@ -677,7 +748,8 @@ impl Command<Tag> {
         else {
             return false;
         };
-        if at != next_at || self.caller != *caller {
+        let is_plain = self.mark.operation.is_some() && !self.tag.needs_check;
+        if at != next_at || self.caller != *caller || !is_plain {
             return false;
         }
         // A change of owner may have cleared mode bits.

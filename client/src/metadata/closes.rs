@@ -40,6 +40,7 @@ pub fn stores_data(op: &Op) -> Option<Ino> {
         | Op::ReserveGeneration { ino, .. }
         | Op::RenewGeneration { ino, .. }
         | Op::RequestFence { ino }
+        | Op::ReserveSpace { ino, .. }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. } => Some(*ino),
@@ -61,15 +62,17 @@ pub fn precedes_data(op: &Op, file: Ino) -> bool {
 pub struct Closes {
     last: u64,
     pending: BTreeMap<u64, Ino>,
+    /// For each file whose commit has no reply yet, the first close that it has ended.
+    committing: HashMap<Ino, u64>,
     /// The last close that the newest barrier waits for.
     awaited: u64,
     /// For each file that was created behind a barrier, the last close that its `Create` waits for.
     held_creates: HashMap<Ino, u64>,
     /// Notified when a barrier may have been released.
     pub released: Arc<Notify>,
-    /// How often a close has lost data.
+    /// How often the data of a close could not be stored, for lack of space or because of a conflict.
     pub losses: u64,
-    /// The files that lost data, until a rename or link has reported that.
+    /// Those files, until a rename or link has reported that.
     incomplete: BTreeSet<Ino>,
     /// Neither a sync nor the rename of a directory has reported the last loss.
     pub has_unreported_loss: bool,
@@ -94,6 +97,29 @@ impl Closes {
         first
     }
 
+    /// Like [`Closes::end`], for closes whose commit is queued. They are pending again if it is discarded.
+    pub fn commit(&mut self, file: Ino, last: u64) {
+        if let Some(first) = self.end(file, last) {
+            self.committing.entry(file).or_insert(first);
+        }
+    }
+
+    pub fn committed(&mut self, file: Ino) {
+        self.committing.remove(&file);
+    }
+
+    /// The commits of these files are discarded with their leases.
+    pub fn reopen(&mut self, is_lost: impl Fn(&Ino) -> bool) {
+        let lost = self.committing.extract_if(|file, _| is_lost(file));
+        self.pending.extend(lost.map(|(file, first)| (first, file)));
+    }
+
+    /// The last pending close of a file.
+    pub fn last_of(&self, file: Ino) -> Option<u64> {
+        let mut pending = self.pending.iter().rev();
+        pending.find_map(|(number, ino)| (*ino == file).then_some(*number))
+    }
+
     fn release(&mut self) {
         if !self.is_holding() {
             self.held_creates.clear();
@@ -111,11 +137,6 @@ impl Closes {
     pub fn is_pending(&self, last: u64) -> bool {
         let first = self.pending.first_key_value();
         first.is_some_and(|(first, _)| *first <= last)
-    }
-
-    /// Whether a close of one of these files is pending.
-    pub fn has_any_of(&self, files: &BTreeSet<Ino>) -> bool {
-        self.pending.values().any(|file| files.contains(file))
     }
 
     /// Whether a barrier is waiting.
@@ -138,7 +159,7 @@ impl Closes {
         awaited.is_some_and(|last| self.is_pending(*last))
     }
 
-    /// Records that a close of the file lost data.
+    /// Records that the data of a close could not be stored.
     pub fn note_loss(&mut self, file: Ino) {
         self.losses += 1;
         self.has_unreported_loss = true;
@@ -152,16 +173,18 @@ impl Closes {
         !self.incomplete.is_empty() || self.has_unreported_loss
     }
 
-    /// Forgets that a file lost data, and returns whether it had.
+    pub fn is_incomplete(&self, file: Ino) -> bool {
+        self.incomplete.contains(&file)
+    }
+
+    /// Forgets that a file is incomplete, and returns whether it was.
     pub fn take_incomplete(&mut self, file: Ino) -> bool {
         self.incomplete.remove(&file)
     }
 
-    /// The session has expired, and with it the data of all pending closes.
-    pub fn lose(&mut self) {
-        for file in std::mem::take(&mut self.pending).into_values() {
-            self.note_loss(file);
-        }
+    /// The client is closed, so no barrier is sent any more.
+    pub fn clear(&mut self) {
+        self.pending.clear();
         self.release();
     }
 }

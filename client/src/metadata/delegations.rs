@@ -280,7 +280,7 @@ impl Delegations {
         !is_full
     }
 
-    fn forget_delegations(&mut self) {
+    pub fn forget_delegations(&mut self) {
         self.evict_all();
         self.held.clear();
         self.unread.clear();
@@ -310,8 +310,6 @@ impl Delegations {
         self.forget_delegations();
         self.free_inodes = 0..0;
         self.first_blocks.blocks.clear();
-        self.changing.clear();
-        self.undecided.clear();
     }
 
     /// Registers a locally completed command.
@@ -342,9 +340,9 @@ impl Delegations {
         }
     }
 
-    /// The number of uncommitted tickets.
-    pub fn undecided(&self) -> usize {
-        self.undecided.len()
+    /// Whether an uncommitted command changes the inode.
+    pub fn is_changing(&self, ino: Ino) -> bool {
+        self.changing.contains_key(&ino)
     }
 
     /// The most recent ticket.
@@ -388,6 +386,7 @@ impl Delegations {
             | ReadOp::ReclaimSpace
             | ReadOp::Status
             | ReadOp::Impairments
+            | ReadOp::NextSequence
             | ReadOp::Identify
             | ReadOp::Changes { .. }
             | ReadOp::CallBack => return 0,

@@ -3,6 +3,8 @@
 use crate::config::Config;
 use crate::describe::{Subject, at_inode};
 use crate::error::{Error, unchecked_paths, unexpected};
+use crate::journal::call::KernelCall;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::metadata::local_ops::Local;
@@ -16,6 +18,7 @@ use boomfs_wire::{
     Answer, At, Attr, Caller, Failure, Ino, LocatedBlock, Op, Partition, ReadOp, StatFs, errno,
     role,
 };
+use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -24,6 +27,13 @@ use tokio::sync::SemaphorePermit;
 pub struct Metadata {
     pub io: Io,
     pub session: Arc<Session<Cache>>,
+    pub journal: Journal,
+    /// The partition's top directory.
+    pub(super) top: Ino,
+    /// Held while operations are checked and run one by one.
+    pub(super) replaying: tokio::sync::Mutex<()>,
+    /// The directory for each user's conflicts.
+    pub(super) conflict_dirs: tokio::sync::Mutex<HashMap<u32, (Ino, String)>>,
     /// The time limit of one call.
     pub timeout: Duration,
     /// Held while inode numbers are being reserved.
@@ -38,9 +48,9 @@ impl Drop for Metadata {
     }
 }
 
-struct Pause<'a>(&'a Metadata);
+struct Pause(Arc<Metadata>);
 
-impl Drop for Pause<'_> {
+impl Drop for Pause {
     fn drop(&mut self) {
         self.0
             .state()
@@ -66,24 +76,46 @@ fn recall_timeout(subject: &Subject, deadline: Deadline, busy: &Failure) -> Erro
 }
 
 impl Metadata {
-    pub async fn connect(io: Io, config: Config, observer: bool) -> Result<Metadata, Error> {
+    pub async fn connect(
+        io: Io,
+        config: Config,
+        observer: bool,
+        journal: Journal,
+    ) -> Result<Metadata, Error> {
         let timeout = config.deadline;
-        let session = Session::start(io.clone(), config, observer).await?;
-        Ok(Metadata::new(io, session, timeout))
+        let session = Session::start(io.clone(), config, observer, &journal).await?;
+        Ok(Metadata::new(io, session, timeout, journal, Ino::ROOT))
     }
 
     /// The same layer for another partition. It connects in the background.
     pub fn for_partition(&self, partition: &Partition) -> Metadata {
-        let session = Session::start_for_partition(&self.session, partition);
+        let journal = self.journal.of_partition(partition.number);
+        let session = Session::start_for_partition(&self.session, partition, &journal);
         let shared_ns = Arc::clone(&self.state().hooks.delegations.clock.shared_ns);
         session.state().hooks.delegations.clock.shared_ns = shared_ns;
-        Metadata::new(self.io.clone(), session, self.timeout)
+        Metadata::new(
+            self.io.clone(),
+            session,
+            self.timeout,
+            journal,
+            partition.root,
+        )
     }
 
-    fn new(io: Io, session: Arc<Session<Cache>>, timeout: Duration) -> Metadata {
+    fn new(
+        io: Io,
+        session: Arc<Session<Cache>>,
+        timeout: Duration,
+        journal: Journal,
+        top: Ino,
+    ) -> Metadata {
         Metadata {
             io,
             session,
+            journal,
+            top,
+            replaying: tokio::sync::Mutex::default(),
+            conflict_dirs: tokio::sync::Mutex::default(),
             timeout,
             reserving: tokio::sync::Mutex::default(),
             loading: tokio::sync::Mutex::default(),
@@ -155,6 +187,12 @@ impl Metadata {
         epoch: Option<u64>,
         deadline: Deadline,
     ) -> Result<Answer, Error> {
+        let call = KernelCall::of(&op);
+        if let Some(call) = call.as_ref().filter(|call| call.is_resent)
+            && let Some(answer) = Box::pin(self.earlier_answer(call.id, &op, deadline)).await?
+        {
+            return Ok(answer);
+        }
         let losses = self.state().hooks.closes.losses;
         if self.may_load() {
             self.state()
@@ -172,6 +210,9 @@ impl Metadata {
             .apply_locally(caller, &op, epoch, losses, deadline)
             .await
         {
+            if answer.is_ok() && self.journal.has_failed() {
+                self.wait_committed().await?;
+            }
             return answer;
         }
         // The leader stamps the command, which must not become older than a change in another partition.
@@ -189,6 +230,7 @@ impl Metadata {
         loop {
             let mut command = Command::new(caller, op.clone(), epoch);
             command.expected = expected.to_vec();
+            command.mark.call = call.as_ref().map(|call| call.id);
             let check = |cache: &Cache| cache.check_losses(&op, losses);
             let pending = self
                 .session
@@ -201,6 +243,50 @@ impl Metadata {
             if !pause.wait_within(&self.io, deadline).await {
                 return Err(recall_timeout(&subject, deadline, &busy));
             }
+        }
+    }
+
+    /// The result of the command that an earlier process has run for a request, once it is known.
+    async fn earlier_answer(
+        &self,
+        call: u64,
+        op: &Op,
+        deadline: Deadline,
+    ) -> Result<Option<Answer>, Error> {
+        let committed = Arc::clone(&self.state().hooks.committed);
+        loop {
+            let replied = committed.notified();
+            let is_for_call = |sent: &Command<_>| sent.mark.call == Some(call);
+            if !self.state().sent.values().any(is_for_call) {
+                return Ok(self.journal.answer_of(call));
+            }
+            if self.session.within(deadline, replied).await.is_none() {
+                return Err(self.session.timed_out(Subject::of(op), deadline));
+            }
+        }
+    }
+
+    /// The byte limit of the quota that a file is charged to, or 0. `None` while the file's directory is known to be far
+    /// from any limit, or the NameNode may not know the file yet.
+    pub async fn byte_quota(&self, ino: Ino, is_first: bool) -> Result<Option<u64>, Error> {
+        {
+            let delegations = &self.state().hooks.delegations;
+            let is_far = delegations.attr(ino).is_some()
+                || delegations.first_blocks.blocks.contains_key(&ino);
+            if is_first && is_far || delegations.is_changing(ino) {
+                return Ok(None);
+            }
+        }
+        let op = ReadOp::EffectiveQuota { ino };
+        match self
+            .session
+            .ask(&Caller::CHECKED, &op, self.deadline())
+            .await
+        {
+            Ok(Answer::Quota { bytes, .. }) => Ok(Some(bytes)),
+            Ok(other) => Err(unexpected("read the quota", &other)),
+            Err(error) if error.errno() == errno::EOPNOTSUPP => Ok(Some(0)),
+            Err(error) => Err(error),
         }
     }
 
@@ -338,6 +424,7 @@ impl Metadata {
         if !self.io.badges().iter().all(is_unrestricted) {
             return false;
         }
+        self.journal.enable();
         self.state().hooks.flushes.enable();
         self.state().hooks.delegations.enabled = true;
         self.state().hooks.delegations.wants_existing |= existing;
@@ -364,12 +451,12 @@ impl Metadata {
     }
 
     /// Evicts the cache and requests no delegations until shortly after the returned guard is dropped.
-    pub fn pause_delegations(&self, recalled: Ino) -> impl Drop {
+    pub fn pause_delegations(self: &Arc<Self>, recalled: Ino) -> impl Drop + use<> {
         self.state()
             .hooks
             .delegations
             .pause(recalled, self.io.mono_ns());
-        Pause(self)
+        Pause(Arc::clone(self))
     }
 
     /// Whether the session holds a delegation for the directory, cached or not.
@@ -550,7 +637,7 @@ impl Metadata {
         }
     }
 
-    /// Like [`Metadata::wait_committed`], but also reports a deferred error once, as EIO.
+    /// Like [`Metadata::wait_committed`], but also reports a conflict or an incomplete file once, as EIO.
     pub async fn settle(&self) -> Result<(), Error> {
         self.wait_committed().await?;
         let cache = &mut self.state().hooks;

@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** only cases whose result is certain are handled here. All others go to the NameNode.
 
+use crate::journal::record::Precondition;
 use crate::limits;
 use crate::metadata::delegations::{
     CachedInode, Delegations, ENTRY, SET_GID, SET_UID, resolve_time,
@@ -121,6 +122,21 @@ impl Delegations {
             _ => return None,
         };
         Some(Ok(ino))
+    }
+
+    /// What a command that is about to be applied finds in the cache.
+    pub fn precondition(&self, op: &Op) -> Precondition {
+        let entry = |at: &At| (at.clone(), self.entry(at).flatten().map(|(ino, _)| ino));
+        let mut found = Precondition::default();
+        match op {
+            Op::Unlink { at } | Op::Rmdir { at } => found.entries = vec![entry(at)],
+            Op::Rename { from, to, .. } => found.entries = vec![entry(from), entry(to)],
+            Op::SetAttr { at, .. } => {
+                found.permissions = self.attr(at.base).map(|was| [was.mode, was.uid, was.gid]);
+            }
+            _ => {}
+        }
+        found
     }
 
     /// Applies a command to the cache if its result is certain.

@@ -54,6 +54,7 @@ impl Touch {
             | Op::ReserveGeneration { .. }
             | Op::RenewGeneration { .. }
             | Op::RequestFence { .. }
+            | Op::ReserveSpace { .. }
             | Op::CommitGeneration { .. }
             | Op::SetLocks { .. }
             | Op::SetQuota { .. } => Vec::new(),

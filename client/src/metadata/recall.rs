@@ -5,6 +5,7 @@ use crate::metadata::cache::Cache;
 use crate::metadata::layer::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::Deadline;
+use crate::session::hooks::Command;
 use crate::session::layer::{Session, stopped};
 use boomfs_io::Io;
 use boomfs_wire::{Attr, Caller, Ino, Op};
@@ -23,6 +24,8 @@ pub enum Recall {
     MappedPages,
     /// The session was reclaimed. Replicas may have been copied or fenced while it had no leases.
     AllLeases,
+    /// Acknowledged operations wait for [`Metadata::replay`].
+    Replay,
 }
 
 impl Metadata {
@@ -68,6 +71,19 @@ impl Metadata {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Like [`Metadata::take_lease`], after all earlier commands on the file, so that the attributes show their effects.
+    pub async fn retake_lease(&self, ino: Ino, deadline: Deadline) -> Result<(Attr, u64), Error> {
+        self.state().hooks.leases.take_spare(ino);
+        self.take_lease(ino, None, deadline).await
+    }
+
+    /// Releases a lease that an earlier process has left.
+    pub fn release_inherited_lease(&self, ino: Ino) {
+        let command = Command::new(&Caller::CHECKED, Op::ReleaseLease { ino }, None);
+        self.state().submit_unawaited(command, self.io.mono_ns());
+        self.session.work.notify_one();
     }
 
     /// Releases a lease. If the outcome is unknown, the next recall releases it again. With `lazily`, the command only
@@ -154,6 +170,9 @@ pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
             let mut state = session.state();
             if let Some((ino, are_wanted)) = state.hooks.lock_notices.pop_first() {
                 return Some(Recall::Locks { ino, are_wanted });
+            }
+            if std::mem::take(&mut state.hooks.needs_replay) {
+                return Some(Recall::Replay);
             }
             if std::mem::take(&mut state.hooks.was_reclaimed) {
                 return Some(Recall::AllLeases);

@@ -233,6 +233,7 @@ fn new_file(name: &str) -> Op {
 /// A session that can complete operations in directory 70 locally.
 fn answering() -> State {
     let mut state = delegated(false);
+    state.hooks.journal.enable();
     state.renewals.note_renewal(0);
     state.receive(FromNameNode::Renewed, 0);
     state.hooks.delegations.add_inodes(Ino(90), 10);
@@ -345,7 +346,7 @@ fn delegated_command_is_resent_until_accepted() {
         seq: 2,
         result: Err(full),
     };
-    assert_eq!(state.receive(refused, later_ns), Effect::LogFull);
+    std::assert_matches!(state.receive(refused, later_ns), Effect::Resend(_));
     state.welcome(SessionId(5));
     assert!(left(&mut state, later_ns), "again, under its number");
     let result = Ok(Answer::Attr(attr(90, Kind::File)));

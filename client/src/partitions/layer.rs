@@ -3,8 +3,10 @@
 use crate::blocks::layer::{Blocks, Reclaim};
 use crate::config::Config;
 use crate::error::{Error, unexpected};
+use crate::files::durability::Durability;
 use crate::files::layer::Files;
 use crate::files::locks::manager::SharedLockState;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::partitions::map::Map;
@@ -17,6 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+/// The number under which the journal has the session with the configured NameNodes, whichever partition they serve.
+pub const FIRST: u32 = u32::MAX;
+
 /// The lower layers for one partition.
 #[derive(Clone)]
 pub struct Layers {
@@ -25,6 +30,7 @@ pub struct Layers {
     pub meta: Arc<Metadata>,
     pub blocks: Arc<Blocks>,
     pub files: Arc<Files>,
+    pub durability: Arc<Durability>,
 }
 
 impl Layers {
@@ -40,11 +46,13 @@ impl Layers {
         let reclaim: Reclaim = Box::new(move || Box::pin(reclaim_everywhere(router.clone())));
         let blocks = Arc::new(Blocks::new(data_io, &meta, cluster, reclaim));
         let files = Files::start(&blocks, locking);
+        let durability = Durability::start(&files);
         Layers {
             number,
             meta,
             blocks,
             files,
+            durability,
         }
     }
 }
@@ -81,7 +89,12 @@ pub struct Router {
 }
 
 impl Router {
-    pub async fn connect(io: Io, config: Config, observer: bool) -> Result<Arc<Router>, Error> {
+    pub async fn connect(
+        io: Io,
+        config: Config,
+        observer: bool,
+        journal: Journal,
+    ) -> Result<Arc<Router>, Error> {
         let data_io = match config.clear_data {
             true => io.in_clear(),
             false => io.clone(),
@@ -90,7 +103,7 @@ impl Router {
             .badges()
             .iter()
             .any(|badge| role::LIMITED.contains(&badge.part.as_str()));
-        let meta = Metadata::connect(io, config, observer).await?;
+        let meta = Metadata::connect(io, config, observer, journal.of_partition(FIRST)).await?;
         let (cluster, locking) = (meta.session.cluster(), Arc::default());
         Ok(Arc::new_cyclic(|this| Router {
             first: Layers::start(0, meta, data_io.clone(), cluster, &locking, this.clone()),

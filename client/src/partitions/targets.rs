@@ -50,6 +50,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
         | Op::ReserveGeneration { ino, .. }
         | Op::RenewGeneration { ino, .. }
         | Op::RequestFence { ino }
+        | Op::ReserveSpace { ino, .. }
         | Op::CommitGeneration { ino, .. }
         | Op::Commit { ino, .. }
         | Op::CommitSparse { ino, .. }
@@ -107,6 +108,7 @@ pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
         | ReadOp::ListPacked { ino, .. }
         | ReadOp::Access { ino, .. }
         | ReadOp::Quota { ino }
+        | ReadOp::EffectiveQuota { ino }
         | ReadOp::Stream { ino, .. }
         | ReadOp::PinBlocks { ino, .. }
         | ReadOp::ReadDelegated { ino, .. } => Target::Inode(*ino),

@@ -5,6 +5,7 @@
 
 use crate::config::Config;
 use crate::error::Error;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::discovery::{CurrentLeader, Discovery, Found};
@@ -56,12 +57,18 @@ impl Drop for Installed<'_> {
 }
 
 impl<H: Hooks> Session<H> {
-    /// Starts the session and waits for its first connection.
-    pub async fn start(io: Io, config: Config, observer: bool) -> Result<Arc<Self>, Error> {
+    /// Starts the session. Waits for its first connection, unless it resumes one from the journal.
+    pub async fn start(
+        io: Io,
+        config: Config,
+        observer: bool,
+        journal: &Journal,
+    ) -> Result<Arc<Self>, Error> {
         // A wrong address must be reported even if calls have no time limit.
         let limit = Some(config.deadline).filter(|limit| *limit != Duration::MAX);
         let deadline = Deadline::after(&io, limit.unwrap_or(limits::CALL_DEADLINE));
-        let session = Arc::new(Self::new(io, config, observer));
+        let session = Arc::new(Self::new(io, config, observer, journal));
+        let is_resumed = session.has_session();
         if session.config.namenodes.is_empty() {
             let what = format!("connect \"{}\"", session.config.name);
             return Err(Error::invalid(
@@ -71,6 +78,9 @@ impl<H: Hooks> Session<H> {
             ));
         }
         boomfs_io::spawn(Arc::clone(&session).run());
+        if is_resumed {
+            return Ok(session);
+        }
         let mut phase = session.phase.subscribe();
         let connected = phase.wait_for(|phase| *phase != Phase::Connecting);
         let connected = session.within(deadline, connected).await;
@@ -85,12 +95,12 @@ impl<H: Hooks> Session<H> {
 
     /// Starts a session with the NameNodes of a partition, without waiting for a connection. `like` is a session with
     /// another partition, which has the same defaults.
-    pub fn start_for_partition(like: &Self, partition: &Partition) -> Arc<Self> {
+    pub fn start_for_partition(like: &Self, partition: &Partition, journal: &Journal) -> Arc<Self> {
         let config = Config {
             namenodes: partition.namenodes.clone(),
             ..like.config.clone()
         };
-        let session = Arc::new(Self::new(like.io.clone(), config, like.observer));
+        let session = Arc::new(Self::new(like.io.clone(), config, like.observer, journal));
         {
             let (like, mut state) = (like.state(), session.state());
             state.cluster = Some(partition.cluster);
@@ -175,7 +185,8 @@ impl<H: Hooks> Session<H> {
             namenodes: self.state().addresses.candidates(),
             ..self.config.clone()
         };
-        let session = Arc::new(Self::new(self.io.clone(), config, false));
+        let journal = Journal::default();
+        let session = Arc::new(Self::new(self.io.clone(), config, false, &journal));
         session.state().cluster = self.state().cluster;
         session.closing();
         boomfs_io::spawn(Arc::clone(&session).run());
@@ -194,6 +205,9 @@ impl<H: Hooks> Session<H> {
             return self.lose_session(failure);
         };
         match Box::pin(self.start_temporary().reclaim(request)).await {
+            Ok(reclaimed) if self.state().lacks_commands_before(reclaimed.next) => {
+                self.lose_session(&incomplete_journal());
+            }
             Ok(reclaimed) => {
                 let mut state = self.state();
                 tracing::warn!(
@@ -375,14 +389,21 @@ impl<H: Hooks> Session<H> {
                     self.state().renewals.renew_now = true;
                     self.work.notify_one();
                 }
-                Effect::LogFull => {
-                    return End::Broken("no log space to commit delegated operations".to_owned());
+                Effect::Resend(why) => return End::Broken(why.to_owned()),
+                Effect::JournalIncomplete => {
+                    self.lose_session(&incomplete_journal());
+                    return End::Broken(incomplete_journal().message);
                 }
                 Effect::Refused(failure) => return End::Refused(failure),
                 Effect::NotLeader(leader) => return End::NotLeader(leader),
             }
         }
     }
+}
+
+fn incomplete_journal() -> Failure {
+    let why = "the journal may lack its last records, as after a power loss; its entries are compared with the cluster";
+    errno::failure(errno::ESTALE, why.to_owned())
 }
 
 async fn found<H: Hooks>(discovery: &mut Option<Discovery<H>>) -> Result<Found, Failure> {

@@ -1,8 +1,10 @@
 //! Commands, and the interface through which the layer above observes them.
 
+use crate::journal::layer::Journal;
+use crate::journal::record::{Mark, Sent};
 use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{Answer, At, Caller, Failure, FromNameNode, Ino, Op, Reclaimed, ToNameNode};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
 
 /// Replies to read requests with this or a higher ID go to [`Hooks::received`].
@@ -31,6 +33,10 @@ pub struct Command<T> {
     pub at_ns: Option<i64>,
     /// Send the command even if the caller has stopped waiting.
     pub must_send: bool,
+    /// What its success settles in the journal.
+    pub mark: Mark,
+    /// It has been sent again after ESTALE, to learn whether the session had expired.
+    pub was_stale: bool,
     pub tag: T,
 }
 
@@ -44,8 +50,25 @@ impl<T: Default> Command<T> {
             reply: None,
             at_ns: None,
             must_send: false,
+            mark: Mark::default(),
+            was_stale: false,
             tag: T::default(),
         }
+    }
+
+    /// Whether it stands for an operation in the journal, and so outlasts its session.
+    pub fn is_acknowledged(&self) -> bool {
+        self.reply.is_none() && self.mark.operation.is_some()
+    }
+
+    pub fn to_record(&self) -> Box<Sent> {
+        Box::new(Sent {
+            caller: self.caller.clone(),
+            op: self.op.clone(),
+            expected: self.expected.clone(),
+            at_ns: self.at_ns,
+            mark: self.mark,
+        })
     }
 
     /// Encodes the command. `ack` acknowledges all replies up to that sequence number.
@@ -79,6 +102,14 @@ pub trait Hooks: Default + Send + 'static {
     /// Data attached to each command.
     type Tag: Default + Send;
 
+    /// The session starts with this journal. `sent` has the commands that an earlier process has sent, and `queued` gets
+    /// those that it has not.
+    fn started(
+        &mut self,
+        journal: &Journal,
+        sent: &mut BTreeMap<u64, Command<Self::Tag>>,
+        queued: &mut VecDeque<Command<Self::Tag>>,
+    );
     /// A connection was established to a cluster with these defaults.
     fn connected(&mut self, block_size: u64, replication: u32);
     /// A submitted command is about to be queued.
@@ -91,6 +122,8 @@ pub trait Hooks: Default + Send + 'static {
     fn overtakes(&self, op: &Op) -> bool;
     /// A command got its reply. Returns the result for the caller.
     fn replied(&mut self, command: &Command<Self::Tag>, reply: Reply) -> Result<Answer, Failure>;
+    /// An operation that was acknowledged has failed, and must return to the queue.
+    fn rejected(&mut self, command: Command<Self::Tag>, queued: &mut VecDeque<Command<Self::Tag>>);
     /// A command will never get a reply.
     fn discarded(&mut self, tag: Self::Tag);
     /// The NameNode sent a message that the session does not handle.
@@ -106,7 +139,7 @@ pub trait Hooks: Default + Send + 'static {
     /// The session expired. `queued` holds the unsent commands, which may run in the next session.
     fn session_lost(&mut self, queued: &mut VecDeque<Command<Self::Tag>>);
     /// The session was reclaimed, and continues with this epoch and sequence number. `queued` holds the commands that
-    /// have not run. Those that are given the epoch 0 fail.
+    /// have not run.
     fn session_reclaimed(
         &mut self,
         reclaimed: &Reclaimed,

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::describe::Subject;
 use crate::error::Error;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::retry::{Deadline, nanos};
 use crate::session::hooks::{Command, Hooks, Outcome};
@@ -71,9 +72,10 @@ pub async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 impl<H: Hooks> Session<H> {
-    pub(super) fn new(io: Io, config: Config, observer: bool) -> Self {
+    pub(super) fn new(io: Io, config: Config, observer: bool, journal: &Journal) -> Self {
         let mut state = State::new(io.random_u64() >> 1);
         state.addresses.configured.clone_from(&config.namenodes);
+        state.start_from(journal);
         Session {
             io,
             config,
@@ -286,6 +288,31 @@ impl<H: Hooks> Session<H> {
             answer,
             deadline,
         })
+    }
+
+    /// Runs a command before all that are queued.
+    pub async fn run_first(
+        &self,
+        command: Command<H::Tag>,
+        deadline: Deadline,
+    ) -> Result<Answer, Error> {
+        let subject = Subject::of(&command.op);
+        self.check_refused()?;
+        let Some(answer) = self
+            .state_unless_stopped()
+            .map(|mut state| state.submit_first(command))
+        else {
+            return Err(self.closed(subject));
+        };
+        self.send_queued();
+        self.result(self.within(deadline, answer).await, deadline, || subject)
+    }
+
+    /// Returns the permits of the commands that were removed from the queue, and sends those behind them.
+    pub fn removed(&self) {
+        let freed = self.state().take_freed();
+        self.window.add_permits(freed);
+        self.send_now();
     }
 
     pub async fn answer(&self, pending: Pending) -> Result<Answer, Error> {

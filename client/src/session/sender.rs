@@ -156,6 +156,9 @@ impl<H: Hooks> Source<'_, H> {
         }
         let mut state = self.state();
         state.fill(&mut batch, limits::BATCH_BYTES, now_ns);
+        if !batch.is_empty() {
+            state.journal.flush();
+        }
         self.window.add_permits(state.take_freed());
         batch
     }

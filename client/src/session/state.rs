@@ -3,6 +3,8 @@
 //! **Invariant:** a command has a sequence number if and only if it was sent at least once. An unsent command may be
 //! abandoned. A sent command is kept until its reply arrives or its session ends.
 
+use crate::journal::layer::Journal;
+use crate::journal::record::{Change, Identity};
 use crate::limits;
 use crate::retry::nanos;
 use crate::session::addresses::Addresses;
@@ -18,6 +20,9 @@ use boomfs_wire::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::oneshot;
 
+/// The ID of the read request that checks a resumed session.
+const SEQUENCE_REQUEST: u64 = HOOK_REQUESTS - 1;
+
 struct PendingRead {
     frame: Vec<u8>,
     reply: oneshot::Sender<Outcome>,
@@ -29,8 +34,10 @@ pub enum Effect {
     None,
     /// Renew the session now.
     Renew,
-    /// A command that was reported as successful was not logged. Reconnect and resend it.
-    LogFull,
+    /// Reconnect and resend the commands, for this reason.
+    Resend(&'static str),
+    /// The session has run commands that the journal lacks, and must be given up.
+    JournalIncomplete,
     Refused(Failure),
     /// With the new leader's address, if known.
     NotLeader(Option<String>),
@@ -39,6 +46,10 @@ pub enum Effect {
 #[derive(Default)]
 pub struct State<H: Hooks> {
     pub hooks: H,
+    pub(super) journal: Journal,
+    /// The session is from the journal, and no command is sent until the NameNode has confirmed its sequence number.
+    pub(super) is_unconfirmed: bool,
+    must_confirm: bool,
     pub addresses: Addresses,
     pub renewals: Renewals,
     pub streams: Streams,
@@ -55,13 +66,13 @@ pub struct State<H: Hooks> {
     pub replication: u32,
     /// Incremented for each new connection.
     pub(super) connection: u64,
-    next_seq: u64,
+    pub(super) next_seq: u64,
     /// Commands sent in all sessions.
     commands: u64,
     /// All replies up to this sequence number have arrived.
-    acked: u64,
+    pub(super) acked: u64,
     /// Replies above `acked` that have arrived.
-    early: BTreeSet<u64>,
+    pub(super) early: BTreeSet<u64>,
     /// Unsent commands, which may still be amended.
     pub queue: VecDeque<Command<H::Tag>>,
     /// When the queue became non-empty, if all its commands may be delayed.
@@ -117,6 +128,23 @@ impl<H: Hooks> State<H> {
     pub fn submit_unawaited(&mut self, command: Command<H::Tag>, mono_ns: u64) {
         self.overdrawn += 1;
         drop(self.submit(command, false, mono_ns));
+    }
+
+    /// Queues a command before all others, without a window permit. The hooks see only its reply.
+    pub fn submit_first(&mut self, mut command: Command<H::Tag>) -> oneshot::Receiver<Outcome> {
+        let (reply, outcome) = oneshot::channel();
+        command.reply = Some(reply);
+        self.overdrawn += 1;
+        self.queue.push_front(command);
+        self.send_now();
+        outcome
+    }
+
+    /// Takes the first queued command that matches.
+    pub fn remove(&mut self, is_it: impl Fn(&Command<H::Tag>) -> bool) -> Option<Command<H::Tag>> {
+        let command = self.queue.remove(self.queue.iter().position(is_it)?);
+        self.freed += 1;
+        command
     }
 
     /// Queues a command, for which the caller must hold a window permit. With `may_delay` it can wait to form a batch.
@@ -236,6 +264,12 @@ impl<H: Hooks> State<H> {
         while out.len() < limit {
             if let Some(message) = self.streams.next_message() {
                 append_frame(out, &message);
+            } else if std::mem::take(&mut self.must_confirm) {
+                let (req, caller) = (SEQUENCE_REQUEST, Caller::CHECKED);
+                let op = ReadOp::NextSequence;
+                append_frame(out, &ToNameNode::Read { req, caller, op });
+            } else if self.is_unconfirmed {
+                return;
             } else if let Some(seq) = self.resend.pop_front() {
                 if let Some(Ok(frame)) = self.sent.get(&seq).map(|s| s.frame(seq, self.acked)) {
                     out.extend_from_slice(&frame);
@@ -279,6 +313,9 @@ impl<H: Hooks> State<H> {
                     self.next_seq += 1;
                     self.commands += 1;
                     out.extend_from_slice(&frame);
+                    if self.journal.is_enabled() {
+                        self.journal.note(Change::Sent(seq, next.to_record()));
+                    }
                     self.sent.insert(seq, next);
                     return;
                 }
@@ -306,6 +343,7 @@ impl<H: Hooks> State<H> {
         self.renewals.in_flight
             || !self.sent.is_empty()
             || !self.reads.is_empty()
+            || self.is_unconfirmed
             || self.streams.are_waiting()
     }
 
@@ -318,21 +356,36 @@ impl<H: Hooks> State<H> {
                 self.lose_session(self.nonce);
             }
             self.session = session;
+            self.journal.record(Change::SessionOpened(Identity {
+                cluster: self.cluster.unwrap_or_default(),
+                session,
+                nonce: self.nonce,
+                block_size: self.block_size,
+                replication: self.replication,
+            }));
         }
+        self.must_confirm = self.is_unconfirmed;
         self.resend = self.sent.keys().copied().collect();
         self.unsent_reads = self.reads.keys().copied().collect();
         self.streams.reconnect();
         self.hooks.connected(self.block_size, self.replication);
     }
 
-    /// Fails the sent commands of an expired session. Unsent commands move to the next session.
+    /// Fails the sent commands of an expired session. Unsent commands and acknowledged operations move to the next session.
     pub fn lose_session(&mut self, nonce: u64) {
         let outstanding = self.next_seq - 1 - self.acked;
         self.freed += usize::try_from(outstanding).unwrap_or(usize::MAX);
+        let is_incomplete = std::mem::take(&mut self.is_unconfirmed);
+        self.journal.record(Change::SessionLost { is_incomplete });
+        let acknowledged = self.sent.extract_if(.., |_, sent| sent.is_acknowledged());
+        for (_, command) in Vec::from_iter(acknowledged).into_iter().rev() {
+            self.queue.push_front(command);
+            self.overdrawn += 1;
+        }
         self.hooks.session_lost(&mut self.queue);
-        // Commands already reported as successful end with their session.
         let queue = std::mem::take(&mut self.queue).into_iter();
-        let (reported, waiting): (VecDeque<_>, _) = queue.partition(|next| next.reply.is_none());
+        let (reported, waiting): (VecDeque<_>, _) =
+            queue.partition(|next| next.reply.is_none() && !next.is_acknowledged());
         self.queue = waiting;
         self.freed += reported.len();
         for command in std::mem::take(&mut self.sent).into_values().chain(reported) {
@@ -367,6 +420,9 @@ impl<H: Hooks> State<H> {
     /// Continues a reclaimed session. The commands that have not run return to the queue, and their sequence numbers
     /// count as answered.
     pub(super) fn resume(&mut self, reclaimed: &Reclaimed) {
+        self.is_unconfirmed = false;
+        self.journal
+            .record(Change::SessionReclaimed(reclaimed.clone()));
         for (seq, command) in self.sent.split_off(&reclaimed.next).into_iter().rev() {
             self.queue.push_front(command);
             self.overdrawn += 1;
@@ -414,6 +470,10 @@ impl<H: Hooks> State<H> {
     pub fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
         match message {
             FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
+            FromNameNode::ReadAnswered {
+                req: SEQUENCE_REQUEST,
+                result,
+            } => return self.confirm(result),
             FromNameNode::ReadAnswered { req, result } if req < HOOK_REQUESTS => {
                 if let Some(read) = self.reads.remove(&req) {
                     let _ = read.reply.send(Outcome::Answered(result));
@@ -438,15 +498,44 @@ impl<H: Hooks> State<H> {
         Effect::None
     }
 
+    /// Handles the NameNode's sequence number for a session from the journal.
+    fn confirm(&mut self, result: Result<Answer, Failure>) -> Effect {
+        match result {
+            Ok(Answer::Cookie(next)) if next <= self.next_seq => {
+                self.is_unconfirmed = false;
+                Effect::Renew
+            }
+            Err(failure) if failure.errno != errno::EOPNOTSUPP => {
+                Effect::Resend("it has not confirmed the session")
+            }
+            _ => Effect::JournalIncomplete,
+        }
+    }
+
     fn answered(&mut self, seq: u64, result: Result<Answer, Failure>, mono_ns: u64) -> Effect {
         if self.must_resend(seq, &result) {
-            return Effect::LogFull;
+            return Effect::Resend("no log space to commit delegated operations");
+        }
+        // If the session has expired, the command has not run, and counting it as answered would prevent a reclaim.
+        if result.as_ref().is_err_and(|why| why.errno == errno::ESTALE)
+            && self.journal.is_enabled()
+            && let Some(sent) = self.sent.get_mut(&seq)
+            && sent.expected.is_empty()
+            && !std::mem::replace(&mut sent.was_stale, true)
+        {
+            return Effect::Resend("the session may have expired");
         }
         // A command that was sent twice may be answered twice.
         let Some(command) = self.sent.remove(&seq) else {
             return Effect::None;
         };
         self.acknowledge(seq);
+        self.note_answer(seq, &result);
+        if result.is_err() && command.is_acknowledged() {
+            self.overdrawn += 1;
+            self.hooks.rejected(command, &mut self.queue);
+            return Effect::None;
+        }
         let reply = Reply {
             result,
             seq,
@@ -469,6 +558,20 @@ impl<H: Hooks> State<H> {
         };
         let _ = caller.send(Outcome::Answered(result));
         if renew { Effect::Renew } else { Effect::None }
+    }
+
+    /// The journal keeps no block, because its token would outlast the lease.
+    fn note_answer(&self, seq: u64, result: &Result<Answer, Failure>) {
+        if !self.journal.is_enabled() {
+            return;
+        }
+        let answer = result.as_ref().ok().map(|answer| match answer {
+            Answer::Attr(attr) | Answer::Made(attr, _) | Answer::Unlent(attr) => {
+                Answer::Attr(attr.clone())
+            }
+            _ => Answer::Done,
+        });
+        self.journal.note(Change::Answered(seq, answer));
     }
 
     /// Whether a full log, or the resulting sequence gap, rejected a command at or after one that was reported as

@@ -8,13 +8,14 @@ use crate::files::locks::ranges::{HeldLock, LockOwner, Table, exclude};
 use crate::files::locks::state::{LockState, LockedFile};
 use crate::files::table::FileTable;
 use crate::files::tasks::{flush_before, flush_many};
+use crate::journal::record::{Change, Lock};
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_wire::{Answer, Attr, Caller, FileLock, Ino, Op, errno};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -37,6 +38,21 @@ pub enum LockOutcome {
     GivenUp,
 }
 
+/// The holders of the locks on one file.
+#[derive(Clone, Debug)]
+pub struct LockHolders {
+    /// The file.
+    pub ino: Ino,
+    /// The processes that took the locks.
+    pub pids: BTreeSet<u32>,
+    /// The handles that they used.
+    pub handles: BTreeSet<u64>,
+    /// The locks were lost with the session.
+    pub is_lost: bool,
+    /// The session cannot have expired without this client's knowledge.
+    pub is_confirmed: bool,
+}
+
 /// Tells whether the process with a given PID has a writable mapping of an inode.
 pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
@@ -52,6 +68,11 @@ pub struct SharedLockState {
     pub write_mapped_pages: OnceLock<WriteMappedPages>,
     /// The number of lock requests that the NameNodes have granted.
     grants: AtomicU64,
+}
+
+/// Whether publishing these locks releases nothing that protects a write.
+fn locks_cover(locks: &[FileLock], state: &LockState) -> bool {
+    !locks.is_empty() && (state.delegated || state.published == locks)
 }
 
 pub struct Locks {
@@ -76,6 +97,61 @@ impl Locks {
             files: Mutex::default(),
             shared,
         }
+    }
+
+    /// Takes over the locks in the journal, or with `release` only the duty to release them.
+    pub fn inherit(&self, release: bool) {
+        let epoch = self.meta.session.epoch();
+        for (ino, (locks, is_lost)) in self.meta.journal.read(|saved| saved.locks.clone()) {
+            let mut state = LockState {
+                epoch: if is_lost { 0 } else { epoch },
+                in_doubt: true,
+                ..LockState::default()
+            };
+            for lock in locks.into_iter().filter(|_| !release) {
+                let (owner, pid) = (lock.owner, lock.pid);
+                state.table.lock(LockOwner { owner, pid }, lock.range);
+                state
+                    .origins
+                    .lock(Some(lock.handle), LockOwner { owner, pid }, lock.range);
+            }
+            let file = LockedFile::default();
+            file.update_holders(&state);
+            let state = state.into();
+            self.files
+                .lock()
+                .insert(ino, Arc::new(LockedFile { state, ..file }));
+        }
+    }
+
+    /// Records the locks on a file, for the process that takes over after a crash.
+    fn record(&self, ino: Ino, state: &LockState) {
+        if !self.meta.journal.is_enabled() {
+            return;
+        }
+        let saved = |(handle, HeldLock { by, lock })| Lock {
+            handle,
+            owner: by.owner,
+            pid: by.pid,
+            range: lock,
+        };
+        let locks = state.origins.all().map(saved).collect();
+        self.meta.journal.record(Change::Locks(ino, Some(locks)));
+    }
+
+    pub fn holders(&self) -> Vec<LockHolders> {
+        let files = self.files.lock();
+        let held = files.iter().filter_map(|(ino, file)| {
+            let holders = file.holders.lock();
+            (!holders.owners.is_empty()).then(|| LockHolders {
+                ino: *ino,
+                pids: holders.pids.clone(),
+                handles: holders.handles.clone(),
+                is_lost: !self.holds(*ino, holders.epoch),
+                is_confirmed: self.meta.is_session_alive(),
+            })
+        });
+        held.collect()
     }
 
     /// False if the locks that were acquired in this epoch were lost when the session expired.
@@ -184,8 +260,10 @@ impl Locks {
         if !self.is_delegated(&state) {
             let locks = self.claim(ino, &table).await;
             if !self.is_published(&state, &locks) {
-                if downgrades {
-                    self.flush_all().await;
+                if downgrades && !self.flush_all(ino).await {
+                    let (what, within) = (Subject::ino("lock", ino), limits::UNLOCK_FLUSH_TIMEOUT);
+                    let who = "the cluster has not accepted the writes that the lock protects";
+                    return Err(Error::timed_out(what, within, who));
                 }
                 let keep = file.fairness.lock().is_uncontended(self.meta.io.mono_ns());
                 let (taken, _, attr) = self.publish(&mut state, ino, locks, keep, waits).await?;
@@ -198,6 +276,7 @@ impl Locks {
         }
         state.table = table;
         state.origins.lock(handle, by, lock);
+        self.record(ino, &state);
         file.update_holders(&state);
         if downgrades {
             file.freed.notify_waiters();
@@ -231,7 +310,9 @@ impl Locks {
     }
 
     fn is_delegated(&self, state: &LockState) -> bool {
-        state.delegated && !state.in_doubt && self.meta.is_session_alive()
+        // A lock that the journal cannot record must leave a trace at the NameNode.
+        let is_recorded = !self.meta.journal.has_failed();
+        state.delegated && !state.in_doubt && self.meta.is_session_alive() && is_recorded
     }
 
     /// Whether the NameNode is known to record exactly these locks.
@@ -256,6 +337,7 @@ impl Locks {
             keep,
             waits,
         };
+        self.record(ino, state);
         let was_in_doubt = std::mem::replace(&mut state.in_doubt, true);
         let caller = Caller::CHECKED;
         let answer = self.meta.command(&caller, op, Some(state.epoch)).await;
@@ -328,6 +410,7 @@ impl Locks {
         mut state: tokio::sync::MutexGuard<'_, LockState>,
         ino: Ino,
     ) {
+        self.record(ino, &state);
         file.update_holders(&state);
         // Locks of an expired session are already released.
         let is_current = self.holds(ino, state.epoch);
@@ -343,7 +426,8 @@ impl Locks {
     }
 
     /// Flushes every file and delegated operation, because a lock may protect other files, even in other partitions.
-    async fn flush_all(&self) {
+    /// Returns false if writes that were made under a lock on `ino` are not stored yet.
+    async fn flush_all(&self, ino: Ino) -> bool {
         let partitions = self.shared.partitions.lock().clone();
         let mut flushing: Vec<_> = partitions
             .iter()
@@ -366,12 +450,16 @@ impl Locks {
             .io
             .timeout(limits::UNLOCK_FLUSH_TIMEOUT, flushed)
             .await;
+        !self.meta.journal.has_writes_under(ino)
     }
 
     async fn flush_and_publish(&self, state: &mut LockState, ino: Ino, locks: Vec<FileLock>) {
-        self.flush_all().await;
+        let is_flushed = self.flush_all(ino).await;
         // Makes `maintain` retry, also after a refusal.
         state.in_doubt = true;
+        if !is_flushed && !locks_cover(&locks, state) {
+            return;
+        }
         if let Err(error) = self.publish(state, ino, locks, false, false).await {
             tracing::debug!(%ino, "cannot report an unlock to the NameNode: {error}");
         }
@@ -446,9 +534,14 @@ impl Locks {
     pub async fn maintain(self: Arc<Self>) {
         let files: Vec<_> = {
             let mut files = self.files.lock();
-            files.retain(|_, file| {
+            files.retain(|ino, file| {
                 // No new reference can appear while the map is locked.
-                Arc::strong_count(file) > 1 || file.state.try_lock().is_ok_and(|s| !s.is_unused())
+                let is_unused = Arc::strong_count(file) == 1
+                    && file.state.try_lock().is_ok_and(|state| state.is_unused());
+                if is_unused {
+                    self.meta.journal.note(Change::Locks(*ino, None));
+                }
+                !is_unused
             });
             let all = files.iter();
             all.map(|(ino, file)| (*ino, Arc::clone(file))).collect()

@@ -132,6 +132,12 @@ impl Table {
 pub struct Origins(BTreeMap<u64, Table>);
 
 impl Origins {
+    /// Each lock with its handle.
+    pub fn all(&self) -> impl Iterator<Item = (u64, HeldLock)> {
+        let tables = self.0.iter();
+        tables.flat_map(|(handle, table)| table.0.iter().map(|held| (*handle, *held)))
+    }
+
     /// Records a lock; `None` if it belongs to no handle.
     pub fn lock(&mut self, handle: Option<u64>, by: LockOwner, lock: FileLock) {
         self.unlock(by.owner, lock.first, lock.last);

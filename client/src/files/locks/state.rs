@@ -27,6 +27,7 @@ pub struct Holders {
     pub epoch: u64,
     pub owners: BTreeSet<u64>,
     pub handles: BTreeSet<u64>,
+    pub pids: BTreeSet<u32>,
 }
 
 #[derive(Default)]
@@ -95,6 +96,7 @@ impl LockedFile {
             epoch: state.epoch,
             owners: state.table.owners(),
             handles: state.origins.handles(),
+            pids: state.table.pids(),
         };
     }
 }

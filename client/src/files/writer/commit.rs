@@ -4,8 +4,10 @@ use crate::blocks::connection::NodeError;
 use crate::error::{Error, expect_attr};
 use crate::files::writer::shared::Writer;
 use crate::files::writer::state::CommitArgs;
+use crate::journal::record::Change;
 use crate::limits;
 use crate::retry::Deadline;
+use crate::session::hooks::Command;
 use crate::session::layer::Pending;
 use boomfs_io::Boxed;
 use boomfs_wire::{Answer, BlockId, FromDataNode, Op, SetTime, ToDataNode, errno};
@@ -16,7 +18,7 @@ impl Writer {
     /// Runs a command in the session that holds the lease.
     pub(super) async fn command(&self, op: Op, deadline: Deadline) -> Result<Answer, Error> {
         let session = &self.meta.session;
-        let pending = session.submit(&self.caller, op, Some(self.epoch), deadline);
+        let pending = session.submit(&self.caller, op, Some(self.epoch()), deadline);
         self.answer(pending.await?).await
     }
 
@@ -42,11 +44,25 @@ impl Writer {
     ) -> Boxed<'_, Result<Option<(CommitArgs, Pending)>, Error>> {
         Box::pin(async move {
             let _committing = self.committing.lock().await;
-            let (commit, sent_close) = {
-                let state = self.state();
-                (state.to_commit(), state.sent_close)
+            let (commit, sent_close, stores) = {
+                let mut state = self.state();
+                // The lengths are unreliable, so the writer must send its data again first.
+                if let Some(error) = state.stalled.clone().filter(|_| state.must_restart) {
+                    return Err(error);
+                }
+                state.note_if_drained();
+                let stores = state.acked_through.filter(|_| state.failed.is_none());
+                let commit = state.to_commit();
+                if commit.is_none() && !state.has_unsent() {
+                    (state.journaled_since_ns, state.stalled) = (None, None);
+                }
+                (commit, state.sent_close, stores)
             };
             let Some(mut commit) = commit else {
+                // A truncation has discarded the writes.
+                if let Some(last) = stores.filter(|_| self.has_journaled_writes()) {
+                    self.meta.journal.record(Change::Stored(self.ino, last));
+                }
                 self.end_close(sent_close);
                 return Ok(None);
             };
@@ -72,15 +88,16 @@ impl Writer {
             };
             let may_delay = self.in_background.load(Ordering::Relaxed);
             let (session, deadline) = (&self.meta.session, self.deadline());
-            let pending = session
-                .submit_batched(&self.caller, op, Some(self.epoch), may_delay, deadline)
-                .await?;
+            let mut command = Command::new(&self.caller, op, Some(self.epoch()));
+            command.mark.stores = stores;
+            let pending = session.submit_checked(command, may_delay, deadline, |_| Ok(()));
+            let pending = pending.await.inspect_err(|error| self.stall(error))?;
             self.end_close(sent_close);
             Ok(Some((commit, pending)))
         })
     }
 
-    /// Waits for a commit. An error is sticky.
+    /// Waits for a commit.
     pub(super) async fn committed(
         &self,
         submitted: Option<(CommitArgs, Pending)>,
@@ -92,7 +109,9 @@ impl Writer {
         let attr = answer.and_then(|answer| expect_attr("commit", answer));
         let attr = attr.inspect_err(|error| self.fail(error))?;
         self.blocks.commits.lock().record(&attr, self.io.mono_ns());
-        self.state().committed(&commit, attr.contents);
+        let mut state = self.state();
+        state.committed(&commit, attr.contents);
+        state.attr = Some(attr);
         Ok(())
     }
 

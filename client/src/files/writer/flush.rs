@@ -3,11 +3,13 @@
 use crate::blocks::pipeline::PacketFlags;
 use crate::blocks::sync::{SyncStatus, sync_blocks};
 use crate::blocks::unsynced::Unsynced;
+use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::writer::shared::{Sender, Writer};
+use crate::journal::record::Change;
 use crate::limits;
 use boomfs_io::Boxed;
-use boomfs_wire::LocatedBlock;
+use boomfs_wire::{LocatedBlock, errno};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -30,7 +32,30 @@ impl Writer {
         Box::pin(self.flush_with(Flush::ToMemory))
     }
 
+    /// Flushes in a task of its own, so that the caller can be canceled.
+    pub(super) fn flush_detached(
+        self: &Arc<Writer>,
+        how: Flush,
+    ) -> Boxed<'static, Result<(), Error>> {
+        let (writer, what) = (Arc::clone(self), Subject::ino("flush", self.ino));
+        let task = boomfs_io::spawn(async move { writer.flush_with(how).await });
+        Box::pin(async move {
+            task.await
+                .map_err(|why| Error::data(errno::EIO, what, why))?
+        })
+    }
+
     pub async fn flush_with(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
+        let deadline = self.deadline();
+        loop {
+            match self.flush_once(how).await {
+                Err(error) if self.retries_at_once(&error, deadline).await => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn flush_once(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
         self.check("flush")?;
         // Pauses first, because the current sender keeps the lock for as long as writes arrive.
         let pause = matches!(how, Flush::ToMemory | Flush::Before).then(|| self.pause());
@@ -62,7 +87,14 @@ impl Writer {
         }
         // The commit makes the data visible without waiting for slow disks.
         let (synced, committed) = tokio::join!(self.sync(&mut sender), self.committed(submitted));
-        synced.and(committed)
+        synced.and(committed)?;
+        // The sender lock has kept later writes from being committed.
+        if let Some(journal) = &self.journal
+            && let Some(last) = journal.read(|saved| Some(saved.unsynced.get(&self.ino)?.last))
+        {
+            journal.note(Change::Synced(self.ino, last));
+        }
+        Ok(())
     }
 
     /// If only the mtime is uncommitted, schedules its commit and returns true.
@@ -82,7 +114,7 @@ impl Writer {
         loop {
             self.io.sleep(limits::MTIME_DELAY).await;
             self.state().mtime_deferred = false;
-            // Errors are sticky, so the application sees them later.
+            // After an error, write-back tries again, or the application sees it later.
             let flushed = self.flush().await;
             let mut state = self.state();
             if flushed.is_err() || !state.mtime_deferred {
@@ -117,7 +149,7 @@ impl Writer {
                     .await
             {
                 let is_overwritten = self.state().is_overwritten(block_start);
-                self.state().has_dropped |= is_overwritten;
+                self.state().has_dropped |= is_overwritten && !self.is_journaled();
                 self.fail(&error);
                 return Err(error);
             }
@@ -126,13 +158,33 @@ impl Writer {
         Ok(())
     }
 
-    /// Finalizes all blocks, commits and releases the lease. An error stays with the remaining opens.
+    /// Finalizes all blocks, commits and releases the lease. An error stays with the remaining opens, unless the journal
+    /// keeps the data. The writer has then not ended.
     pub async fn finish(&self) -> Result<(), Error> {
         let _gate = self.gate.write().await;
         if self.ended.swap(true, Ordering::AcqRel) {
             return self.opens.check();
         }
-        let _waiter = self.waiter();
+        let (_waiter, deadline) = (self.waiter(), self.deadline());
+        let result = loop {
+            match self.store_and_release().await {
+                Err(error) if self.retries_at_once(&error, deadline).await => {}
+                result => break result,
+            }
+        };
+        if let Err(error) = &result {
+            if self.is_journaled() && self.state().failed.is_none() {
+                self.ended.store(false, Ordering::Release);
+                return result;
+            }
+            self.opens.fail(error, self.state().has_lost());
+            self.fail(error);
+        }
+        self.hand_over();
+        result
+    }
+
+    async fn store_and_release(&self) -> Result<(), Error> {
         let mut sender = self.sender.lock().await;
         let mut result = self.check("close");
         if result.is_ok() {
@@ -141,12 +193,21 @@ impl Writer {
         if result.is_ok() && self.blocks.closed.lock().is_full() {
             result = self.sync(&mut sender).await;
         }
-        if self.has_lease() {
+        let is_kept = |result: &Result<(), Error>| {
+            result.is_err() && self.is_journaled() && self.state().failed.is_none()
+        };
+        if is_kept(&result) {
+            return result;
+        }
+        if self.has_lease() || self.has_journaled_writes() {
             let deadline = self.deadline();
             self.close_pipelines(&mut sender, u64::MAX).await;
             if result.is_ok() && self.state().may_diverge() {
                 result = self.sync(&mut sender).await;
                 self.close_pipelines(&mut sender, u64::MAX).await;
+            }
+            if is_kept(&result) {
+                return result;
             }
             if self.state().may_diverge() {
                 self.request_fence(deadline).await;
@@ -160,18 +221,16 @@ impl Writer {
             };
             released &= committed.is_ok();
             result = result.and(committed);
-            if !released {
+            if is_kept(&result) {
+                // The commit may still release the lease.
+                self.epoch.store(0, Ordering::Relaxed);
+            } else if !released {
                 let lazily = self.releases_lazily.load(Ordering::Relaxed);
                 self.meta
-                    .release_lease(&self.caller, self.ino, self.epoch, lazily, deadline)
+                    .release_lease(&self.caller, self.ino, self.epoch(), lazily, deadline)
                     .await;
             }
         }
-        if let Err(error) = &result {
-            self.opens.fail(error, self.state().has_lost());
-            self.fail(error);
-        }
-        self.hand_over();
         result
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps buffered data while the NameNodes are unreachable. Only a call that times out gives it up.
+//! Keeps sending while the NameNodes are unreachable, until a call that waits for the data times out.
 
 use crate::files::writer::shared::Writer;
 use crate::limits;
@@ -18,6 +18,13 @@ impl Writer {
     pub(super) fn waiter(&self) -> Waiter<'_> {
         self.waiters.lock().get_or_insert((0, self.deadline())).0 += 1;
         Waiter(self)
+    }
+
+    /// The deadline of a packet. After a failure, a call that has been waiting gets only the rest of its time.
+    pub(super) fn packet_deadline(&self) -> Deadline {
+        let is_stalled = self.state().stalled.is_some();
+        let waiting = self.waiters.lock().filter(|_| is_stalled);
+        waiting.map_or_else(|| self.deadline(), |(_, deadline)| deadline)
     }
 
     /// The deadline of another attempt to send a packet, if an outage has overlapped the one that failed. `connection`

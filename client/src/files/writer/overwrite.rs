@@ -101,7 +101,7 @@ impl Writer {
     pub(super) async fn request_fence(&self, deadline: Deadline) {
         let (ino, session) = (self.ino, Arc::clone(&self.meta.session));
         let op = Op::RequestFence { ino };
-        let submitted = session.submit(&self.caller, op, Some(self.epoch), deadline);
+        let submitted = session.submit(&self.caller, op, Some(self.epoch()), deadline);
         let submitted = submitted.await;
         boomfs_io::spawn(async move {
             if let Err(error) = async { session.answer(submitted?).await }.await {

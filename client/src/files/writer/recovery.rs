@@ -420,6 +420,7 @@ impl Writer {
         }
         let reasons = lost.join("; ");
         if lost.len() == committed.len() {
+            self.state().is_damaged = true;
             let why = format!("no complete replica remains: {reasons}");
             return Err(Error::data(errno::EIO, self.writing(block_start), why));
         }

@@ -4,6 +4,7 @@ use crate::blocks::layout::check_range;
 use crate::blocks::pipeline::PacketFlags;
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr};
+use crate::files::writer::buffer::Place;
 use crate::files::writer::shared::{Sender, Writer};
 use crate::limits;
 use crate::metadata::setattr::SetAttr;
@@ -20,6 +21,9 @@ impl Writer {
             && self.is_closing_in_background()
             && let Some(answer) = self.set_during_close(caller, set).await
         {
+            if self.meta.journal.has_failed() {
+                self.meta.wait_committed().await?;
+            }
             return expect_attr("set attributes", answer).map(Some);
         }
         let _gate = self.gate.write().await;
@@ -39,7 +43,7 @@ impl Writer {
         }
         let answer = self
             .meta
-            .try_locally(caller, &set.op(at_inode(self.ino)), self.epoch)?;
+            .try_locally(caller, &set.op(at_inode(self.ino)), self.epoch())?;
         if set.mtime.is_some() {
             state.mtime_ns = None;
         }
@@ -48,16 +52,29 @@ impl Writer {
 
     /// Changes attributes. The caller must hold the gate exclusively.
     pub async fn change(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
-        self.check("set attributes")?;
         if let Some(size) = set.size {
             check_range("truncate", self.ino, size, 0)?;
-            self.state().cut(size);
-            self.buffer_space.notify_waiters();
         }
+        let deadline = self.deadline();
+        loop {
+            match self.change_once(caller, set).await {
+                Err(error) if self.retries_at_once(&error, deadline).await => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn change_once(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
+        self.check("set attributes")?;
         let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         self.check("set attributes")?;
-        if set.size.is_some() {
+        if set.size.is_some() || !self.has_lease() {
+            self.restart(&mut sender).await?;
+        }
+        if let Some(size) = set.size {
+            self.state().cut(size);
+            self.buffer_space.notify_waiters();
             self.drain(&mut sender, PacketFlags::default()).await?;
             // An open pipeline would keep the truncated data on its replicas.
             self.close_pipelines(&mut sender, u64::MAX).await;
@@ -74,12 +91,14 @@ impl Writer {
         if answer.is_err() && wrote_ns.is_some() {
             self.state().mtime_ns = wrote_ns;
         }
+        let answer = answer.inspect_err(|error| self.doubt(error));
         let attr = expect_attr("set attributes", answer?)?;
         if let Some(size) = set.size {
             self.state().resized(size, attr.contents);
             self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
             self.layout.forget();
-            self.state().is_truncating = false;
+            let mut state = self.state();
+            (state.is_truncating, state.attr) = (false, Some(attr.clone()));
         }
         Ok(attr)
     }
@@ -92,13 +111,13 @@ impl Writer {
         caller: &Caller,
         op: Op,
     ) -> Result<Answer, Error> {
-        let mut command = self.meta.command(caller, op, Some(self.epoch));
+        let mut command = self.meta.command(caller, op, Some(self.epoch()));
         loop {
             if let Ok(answer) = self.io.timeout(limits::BATCH_DELAY, &mut command).await {
                 return answer;
             }
             let is_closing = self.state().pending_close.is_some();
-            // Errors are sticky, so the close reports them.
+            // The close meets any error again.
             if is_closing
                 && self.drain(sender, PacketFlags::default()).await.is_ok()
                 && let Ok(submitted) = self.submit_commit(false).await
@@ -128,8 +147,8 @@ impl Writer {
         for part in parts {
             for at in part.clone().step_by(zeros.len()) {
                 let length = usize::try_from(part.end - at).unwrap_or(usize::MAX);
-                self.put(at, &zeros.slice(..length.min(zeros.len())), &reclaim)
-                    .await?;
+                let zeros = zeros.slice(..length.min(zeros.len()));
+                self.put(Place::At(at), &zeros, &reclaim).await?;
             }
         }
         Ok(())
@@ -140,6 +159,7 @@ impl Writer {
         let _waiter = self.waiter();
         let mut sender = self.sender.lock().await;
         self.check("punch hole")?;
+        self.restart(&mut sender).await?;
         self.drain(&mut sender, PacketFlags::default()).await?;
         // Syncs first, so that no later sync refers to a freed block.
         if !self.state().unsynced.is_empty() {
@@ -153,8 +173,9 @@ impl Writer {
             from: range.start,
             to: range.end,
         };
-        let command = self.meta.command(&self.caller, op, Some(self.epoch));
-        let attr = expect_attr("punch hole", command.await?)?;
+        let command = self.meta.command(&self.caller, op, Some(self.epoch()));
+        let answer = command.await.inspect_err(|error| self.doubt(error));
+        let attr = expect_attr("punch hole", answer?)?;
         self.state().punched(range, attr.contents);
         self.has_block.store(attr.allocated > 0, Ordering::Relaxed);
         self.layout.forget();

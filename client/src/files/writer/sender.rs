@@ -24,6 +24,7 @@ impl Writer {
         sender: &mut Sender,
         how: PacketFlags,
     ) -> Result<bool, Error> {
+        self.restart_if_needed(sender).await?;
         let taken = {
             let mut state = self.state();
             if state.dirty.is_empty() && state.failed.is_none() {
@@ -55,7 +56,11 @@ impl Writer {
             let taken = {
                 let mut state = self.state();
                 let pressed = state.space_wanted || state.dirty.cost() >= share / 2;
-                let taken = state.take(sender.cursor, !pressed);
+                // Write-back makes the next attempt.
+                let may_send = !state.must_restart;
+                let taken = may_send
+                    .then(|| state.take(sender.cursor, !pressed))
+                    .flatten();
                 if taken.is_none() {
                     state.sender_runs = false;
                     state.space_wanted = false;
@@ -66,7 +71,7 @@ impl Writer {
                 taken
             };
             let Some(packet) = taken else { return };
-            // An error is sticky and empties the buffer, which ends the loop.
+            // An error empties the buffer or requires a restart, which ends the loop.
             let _ = self.send(&mut sender, packet, PacketFlags::default()).await;
         }
     }
@@ -91,7 +96,7 @@ impl Writer {
         for (offset, _) in &mut packet {
             *offset -= block_start;
         }
-        let mut deadline = self.deadline();
+        let mut deadline = self.packet_deadline();
         let sent = loop {
             let connection = self.meta.session.connection();
             let sent = self
@@ -111,12 +116,17 @@ impl Writer {
                 self.pool.note_progress();
                 let mut state = self.state();
                 state.acknowledged(how);
+                if !state.must_restart {
+                    state.stalled = None;
+                }
                 if self.pool.budgets.writers() > limits::OPEN_TAILS {
                     state.tail = Tail::default();
                 }
             }
             Err(error) => {
-                tracing::warn!(ino = %self.ino, "write failed: {error}");
+                if self.state().stalled.is_none() {
+                    tracing::warn!(ino = %self.ino, "write failed: {error}");
+                }
                 self.fail(error);
             }
         }

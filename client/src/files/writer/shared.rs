@@ -9,6 +9,7 @@ use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::opens::{LeasePeriod, Opens};
 use crate::files::writer::state::WriterState;
+use crate::journal::layer::Journal;
 use crate::limits;
 use crate::metadata::layer::Metadata;
 use crate::metadata::revoked::Claim;
@@ -16,7 +17,7 @@ use crate::retry::{Deadline, nanos};
 use crate::sync::Mutex;
 use boomfs_io::Io;
 use boomfs_wire::{Attr, Caller, Ino};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -51,6 +52,9 @@ pub struct Sender {
 }
 
 /// A file's single writer in this client, for the duration of one lease.
+///
+/// Without a journal, its first error discards the buffer and stays. With one, an error fails only the calls that are
+/// waiting, and the writer starts over (`restart.rs`), if necessary under a new lease.
 pub struct Writer {
     pub(super) io: Io,
     pub meta: Arc<Metadata>,
@@ -59,7 +63,8 @@ pub struct Writer {
     pub ino: Ino,
     pub caller: Caller,
     /// The session that holds the lease.
-    pub(super) epoch: u64,
+    pub(super) epoch: AtomicU64,
+    pub(super) journal: Option<Journal>,
     pub block_size: u64,
     pub(super) layout: Arc<Layout>,
     /// Receives the error when the writer finishes.
@@ -67,7 +72,7 @@ pub struct Writer {
     /// The time limit of one call.
     pub timeout: Duration,
     /// [`Attr::contents`] when the lease was acquired.
-    begun: u64,
+    pub(super) begun: AtomicU64,
     pub(super) ended: AtomicBool,
     pub(super) is_written: AtomicBool,
     /// The first block is allocated, or will be by the queued `Create`.
@@ -82,6 +87,8 @@ pub struct Writer {
     pub(super) sender: tokio::sync::Mutex<Sender>,
     /// Held from choosing the mtime of a commit until the commit is queued.
     pub(super) committing: tokio::sync::Mutex<()>,
+    /// Held while space is reserved.
+    pub(super) reserving: tokio::sync::Mutex<()>,
     /// Held shared by writes, and exclusively to change the length or finish the writer.
     pub gate: Arc<tokio::sync::RwLock<()>>,
     /// Notified when the buffer may accept more data.
@@ -118,7 +125,9 @@ impl Writer {
             blocks: Arc::clone(blocks),
             ino: attr.ino,
             caller: caller.clone(),
-            epoch,
+            epoch: AtomicU64::new(epoch),
+            journal: Some(blocks.meta.journal.clone())
+                .filter(|journal| journal.is_enabled() && !opens.is_stream()),
             block_size: attr.block_size.max(1),
             layout: blocks.layout(attr.ino),
             opens: Arc::clone(opens),
@@ -126,7 +135,7 @@ impl Writer {
                 true => limits::STREAM_DEADLINE,
                 false => blocks.meta.timeout,
             },
-            begun: attr.contents,
+            begun: AtomicU64::new(attr.contents),
             ended: AtomicBool::new(false),
             is_written: AtomicBool::new(false),
             has_block: AtomicBool::new(attr.allocated > 0),
@@ -136,10 +145,31 @@ impl Writer {
             state: Mutex::new(WriterState::new(attr, unsynced)),
             sender: tokio::sync::Mutex::default(),
             committing: tokio::sync::Mutex::default(),
+            reserving: tokio::sync::Mutex::default(),
             gate: Arc::default(),
             buffer_space: Notify::new(),
             sendable: Notify::new(),
         }
+    }
+
+    /// A writer whose data needs no record in the journal, because it comes from there.
+    pub fn without_journal(mut self) -> Writer {
+        self.journal = None;
+        self
+    }
+
+    pub fn is_journaled(&self) -> bool {
+        self.journal.is_some()
+    }
+
+    /// Whether the journal has writes to this file that are not stored.
+    pub fn has_journaled_writes(&self) -> bool {
+        let journal = self.journal.as_ref();
+        journal.is_some_and(|journal| journal.has_writes(self.ino))
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
     }
 
     pub fn state(&self) -> MutexGuard<'_, WriterState> {
@@ -147,20 +177,18 @@ impl Writer {
     }
 
     pub(super) fn deadline(&self) -> Deadline {
-        let is_behind = self.in_background.load(Ordering::Relaxed);
-        let span = match is_behind {
-            true => limits::BACKGROUND_DEADLINE.max(self.timeout),
-            false => self.timeout,
-        };
-        Deadline::after(&self.io, span)
+        Deadline::after(&self.io, self.timeout)
     }
 
     /// False if the lease was lost when the session expired.
-    pub fn has_lease(&self) -> bool {
-        self.meta
-            .session
-            .state()
-            .holds(Claim::Lease(self.ino), self.epoch)
+    pub(super) fn has_lease(&self) -> bool {
+        let session = self.meta.session.state();
+        session.holds(Claim::Lease(self.ino), self.epoch())
+    }
+
+    /// Whether the writer has the file's latest state: it has the lease, or writes for which it will get a new one.
+    pub fn is_current(&self) -> bool {
+        self.has_lease() || self.has_journaled_writes()
     }
 
     /// Whether the lease is released or being released.
@@ -182,6 +210,9 @@ impl Writer {
         // A close may have begun while the last commit was in flight.
         let pending = self.state().pending_close;
         self.end_close(pending);
+        if self.is_journaled() {
+            self.meta.finish_closes(self.ino);
+        }
         let (unsynced, tail, contents) = {
             let mut state = self.state();
             let unsynced = std::mem::take(&mut state.unsynced);
@@ -196,7 +227,7 @@ impl Writer {
 
     pub fn check(&self, verb: &'static str) -> Result<(), Error> {
         let mut state = self.state();
-        if !self.has_lease() {
+        if !self.is_journaled() && !self.has_lease() {
             let what = Subject::ino(verb, self.ino).to_string();
             state.fail(&Error::SessionLost { what });
         }
@@ -209,7 +240,8 @@ impl Writer {
             self.has_block.load(Ordering::Relaxed) || !self.is_written.load(Ordering::Relaxed);
         let state = self.state();
         let is_small = state.size <= limits::CLOSING_BYTES.min(self.block_size);
-        state.failed.is_none() && is_small && has_space && self.has_lease()
+        let is_healthy = state.failed.is_none() && state.stalled.is_none();
+        is_healthy && is_small && has_space && self.is_journaled() && self.has_lease()
     }
 
     /// Makes later renames and links wait for the data written so far. Returns false if the writer has failed.
@@ -219,10 +251,7 @@ impl Writer {
             return false;
         }
         if state.has_unsent() {
-            state.pending_close = self.meta.begin_close(self.ino, self.epoch);
-            if state.pending_close.is_none() {
-                return false;
-            }
+            state.pending_close = Some(self.meta.begin_close(self.ino));
         }
         self.in_background.store(true, Ordering::Relaxed);
         true
@@ -231,18 +260,9 @@ impl Writer {
     /// Releases the commands that wait for background closes up to this one.
     pub(super) fn end_close(&self, number: Option<u64>) {
         let mut state = self.state();
-        if let Some(number) = number.filter(|_| state.pending_close.is_some()) {
+        if let Some(number) = number {
             state.pending_close.take_if(|last| *last == number);
             self.meta.end_close(self.ino, number);
-        }
-    }
-
-    /// Records a sticky error, which fails the pending background closes.
-    pub(super) fn fail(&self, error: &Error) {
-        let mut state = self.state();
-        state.fail(error);
-        if state.pending_close.take().is_some() {
-            self.meta.fail_close(self.ino);
         }
     }
 
@@ -258,7 +278,7 @@ impl Writer {
             size: state.size,
             mtime_ns: state.wrote_ns,
             turn: LeasePeriod {
-                begun: self.begun,
+                begun: self.begun.load(Ordering::Relaxed),
                 contents: state.contents,
             },
         }
@@ -266,7 +286,7 @@ impl Writer {
 
     pub fn turn(&self) -> LeasePeriod {
         LeasePeriod {
-            begun: self.begun,
+            begun: self.begun.load(Ordering::Relaxed),
             contents: self.state().contents,
         }
     }

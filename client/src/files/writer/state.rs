@@ -7,6 +7,7 @@ use crate::blocks::tails::Tail;
 use crate::blocks::unsynced::{Unsynced, cut};
 use crate::error::Error;
 use crate::files::writer::dirty::{Dirty, clip};
+use crate::journal::record::Position;
 use crate::limits::PACKET;
 use boomfs_wire::{Attr, BlockId, Generation, LocatedBlock, MAX_PACKET_RANGES, NodeAddr};
 use bytes::{Bytes, BytesMut};
@@ -89,7 +90,26 @@ pub struct WriterState {
     pub is_changed: bool,
     /// Time of the last write, committed or not.
     pub wrote_ns: i64,
+    /// The error that has ended the writer.
     pub failed: Option<Error>,
+    /// The error of the last attempt to store data that the journal keeps.
+    pub stalled: Option<Error>,
+    /// The blocks and lengths here may be outdated, so the next attempt starts from the NameNode's and the journal.
+    pub must_restart: bool,
+    /// The length is from the journal of an earlier process, which may lack its end.
+    pub is_unverified: bool,
+    /// The attempts since the last commit that have failed for a reason that does not pass by itself.
+    pub strikes: u32,
+    /// Every replica of a block has lost data.
+    pub is_damaged: bool,
+    /// The last write in the journal, and the last up to which the replicas have acknowledged all.
+    pub journaled: Option<Position>,
+    pub acked_through: Option<Position>,
+    /// Since when the journal has writes that no commit covers.
+    pub journaled_since_ns: Option<u64>,
+    /// The attributes as of the last command.
+    pub attr: Option<Attr>,
+    pub reservation: Reservation,
     /// The failure discarded buffered data.
     pub has_dropped: bool,
     /// It discarded an overwrite that was in flight.
@@ -99,6 +119,8 @@ pub struct WriterState {
     pub complete: bool,
     /// The file may have holes inside its blocks.
     pub is_sparse: bool,
+    /// The file was extended without data since `is_sparse` was determined.
+    pub has_unwritten_range: bool,
     /// Blocks with acknowledged bytes that may not be on disk.
     pub unsynced: Unsynced,
     /// The last page of acknowledged data.
@@ -118,6 +140,17 @@ pub struct WriterState {
     pub pending_close: Option<u64>,
     /// The last background close whose data is acknowledged.
     pub sent_close: Option<u64>,
+}
+
+/// The space that a writer may use under its quota.
+#[derive(Debug, Default)]
+pub struct Reservation {
+    /// Whether the file has a byte quota, once that is known.
+    pub has_quota: Option<bool>,
+    pub has_asked: bool,
+    /// What writes may still add, and what they have added since the last commit.
+    pub credit: u64,
+    pub uncommitted: u64,
 }
 
 /// The arguments of [`Op::Commit`](boomfs_wire::Op::Commit).
@@ -144,7 +177,37 @@ impl WriterState {
             complete: size == 0,
             is_sparse: attr.allocated < size,
             unsynced,
+            attr: Some(attr.clone()),
             ..WriterState::default()
+        }
+    }
+
+    /// Starts over from the committed file, with these writes in the buffer.
+    pub fn restart(&mut self, attr: &Attr, writes: &[(u64, Bytes)], mtime_ns: Option<i64>) {
+        self.has_dropped_overwrite = self.may_diverge();
+        let fresh = WriterState::new(attr, std::mem::take(&mut self.unsynced));
+        (self.dirty, self.sending, self.blocks) = (fresh.dirty, fresh.sending, fresh.blocks);
+        (self.unsynced, self.tail, self.attr) = (fresh.unsynced, fresh.tail, fresh.attr);
+        (self.complete, self.is_sparse) = (fresh.complete, fresh.is_sparse);
+        (self.acked_size, self.committed_size) = (attr.size, attr.size);
+        for (offset, data) in writes {
+            self.dirty.write(*offset, data);
+        }
+        (self.size, self.contents) = (attr.size.max(self.dirty.end()), attr.contents);
+        (self.is_changed, self.acked_through) = (!writes.is_empty(), None);
+        self.mtime_ns = mtime_ns.filter(|_| self.is_changed);
+        self.journaled_since_ns.take_if(|_| writes.is_empty());
+        self.dirty_since_ns.take_if(|_| writes.is_empty());
+        (self.is_damaged, self.is_truncating, self.is_unverified) = (false, false, false);
+        // Reads in progress may have used the old blocks.
+        self.truncations += 1;
+        self.release_memory();
+    }
+
+    /// Records that the replicas have all writes so far, if they do.
+    pub fn note_if_drained(&mut self) {
+        if self.dirty.is_empty() && self.sending.is_empty() {
+            self.acked_through = self.journaled;
         }
     }
 
@@ -154,7 +217,9 @@ impl WriterState {
 
     /// Buffers a write.
     pub fn insert(&mut self, offset: u64, data: &[u8], now_ns: i64, mono_ns: u64) {
+        self.note_if_drained();
         self.dirty.write(offset, data);
+        self.has_unwritten_range |= offset > self.size;
         self.size = self.size.max(offset + data.len() as u64);
         self.mtime_ns = Some(now_ns);
         self.is_changed = true;
@@ -320,7 +385,7 @@ impl WriterState {
         self.tail = Tail::default();
         self.sending.clear();
         self.release_memory();
-        self.dirty_since_ns = None;
+        (self.dirty_since_ns, self.journaled_since_ns) = (None, None);
     }
 
     /// The uncommitted changes, if any.
@@ -364,6 +429,7 @@ impl WriterState {
 
     /// Records a successful commit.
     pub fn committed(&mut self, done: &CommitArgs, contents: u64) {
+        (self.stalled, self.strikes) = (None, 0);
         self.committed_size = done.size;
         self.contents = contents;
         for (id, _, length) in &done.blocks {
@@ -374,6 +440,7 @@ impl WriterState {
         if self.mtime_ns == done.mtime_ns && self.dirty.is_empty() && self.sending.is_empty() {
             self.mtime_ns = None;
             self.is_changed = false;
+            (self.journaled_since_ns, self.reservation.uncommitted) = (None, 0);
         }
     }
 
@@ -387,6 +454,7 @@ impl WriterState {
         self.tail = Tail::default();
         let forgotten = self.blocks.keys().filter(|start| **start < size).count() < before;
         self.complete = size == 0 || (self.complete && !forgotten);
+        self.has_unwritten_range = size > self.size || self.has_unwritten_range && size > 0;
         self.size = size;
         self.acked_size = size;
         self.committed_size = size;

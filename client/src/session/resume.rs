@@ -1,0 +1,39 @@
+//! Continues the session of an earlier process from its journal. No I/O.
+
+use crate::journal::layer::Journal;
+use crate::session::hooks::{Command, Hooks};
+use crate::session::state::State;
+use tokio::sync::oneshot;
+
+impl<H: Hooks> State<H> {
+    /// The commands without a reply are sent again under their numbers, as after a lost connection.
+    pub(super) fn start_from(&mut self, journal: &Journal) {
+        self.journal = journal.clone();
+        let (identity, last_seq, sent) =
+            journal.read(|saved| (saved.identity.clone(), saved.last_seq, saved.sent.clone()));
+        if let Some(identity) = identity {
+            (self.session, self.nonce) = (identity.session, identity.nonce);
+            (self.block_size, self.replication) = (identity.block_size, identity.replication);
+            (self.cluster, self.is_unconfirmed) = (Some(identity.cluster), true);
+            self.next_seq = last_seq + 1;
+            self.acked = sent.keys().next().map_or(last_seq, |first| first - 1);
+            let answered = (self.acked + 1..self.next_seq).filter(|seq| !sent.contains_key(seq));
+            self.early = answered.collect();
+        }
+        for (seq, sent) in sent {
+            let mut command = Command::new(&sent.caller, sent.op, None);
+            (command.expected, command.at_ns, command.mark) =
+                (sent.expected, sent.at_ns, sent.mark);
+            // Its caller is gone, so it is dropped if it turns out not to have run.
+            command.reply = sent.mark.operation.is_none().then(|| oneshot::channel().0);
+            self.sent.insert(seq, command);
+        }
+        self.hooks.started(journal, &mut self.sent, &mut self.queue);
+        self.overdrawn = (self.next_seq - 1 - self.acked) as usize + self.queue.len();
+    }
+
+    /// Whether the session is from a journal that ends before the NameNode's next sequence number.
+    pub(super) fn lacks_commands_before(&self, next: u64) -> bool {
+        self.is_unconfirmed && next > self.next_seq
+    }
+}
