@@ -3,6 +3,7 @@
 pub mod attach;
 pub mod detached;
 pub mod jobs;
+pub mod journals;
 pub mod members;
 pub mod partitions;
 pub mod progress;

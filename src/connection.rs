@@ -11,22 +11,14 @@ use boomfs_io::Io;
 /// Connects with a session, for commands that modify the filesystem.
 pub async fn connect(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
     let io = credentials::client_io(cluster).await?;
-    let client = connect_as(io.clone(), cluster, purpose, false).await?;
+    let client = connect_as(io.clone(), cluster, purpose).await?;
     credentials::renew_if_due(&io, cluster).await;
     Ok(client)
 }
 
-/// Connects with a session and the credentials in `io`. With `clear_data`, block data is not encrypted.
-pub async fn connect_as(
-    io: Io,
-    cluster: &ClusterOptions,
-    purpose: &str,
-    clear_data: bool,
-) -> anyhow::Result<Client> {
-    let config = Config {
-        clear_data,
-        ..config(cluster, purpose)?
-    };
+/// Connects with a session and the credentials in `io`.
+pub async fn connect_as(io: Io, cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
+    let config = config(cluster, purpose)?;
     let unreachable = explain(&config);
     let client = Client::connect(io, config).await.map_err(unreachable)?;
     select_partition(client, cluster).await

@@ -22,6 +22,9 @@ pub const NAMENODE_PRIVATE: [&str; 3] = ["checkpoints", "local", "log"];
 /// Subdirectories of a DataNode's data directory that contain users' file data.
 pub const DATANODE_PRIVATE: [&str; 5] = ["blocks", "copy", "quarantine", "segments", "trash"];
 
+/// The subdirectory for the journals of the mount.
+pub const JOURNALS: &str = "journals";
+
 /// The locked data directory of `boomfs up`.
 pub struct DataDir {
     /// The canonical path.
@@ -202,6 +205,7 @@ fn reject_unrelated_files(path: &Path) -> anyhow::Result<()> {
             "cluster.json.tmp",
             "namenode",
             "lost+found",
+            JOURNALS,
             credentials::ADMIN_FILE,
         ]
         .contains(&shown.as_ref())

@@ -1,5 +1,6 @@
-//! This machine and this process: identity, users, signals and mount points.
+//! This machine and this process: identity, users, signals, mount points and journals.
 
+pub mod journals;
 pub mod mountpoint;
 mod owner;
 mod signals;

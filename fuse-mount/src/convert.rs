@@ -113,6 +113,8 @@ pub(crate) fn set_time(time: TimeOrNow) -> SetTime {
 /// The flags of `open` that matter here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OpenMode {
+    /// As the kernel has passed them.
+    pub flags: i32,
     /// `O_WRONLY` or `O_RDWR`.
     pub write: bool,
     pub write_only: bool,
@@ -142,6 +144,7 @@ impl OpenMode {
     pub(crate) fn new(flags: OpenFlags) -> OpenMode {
         let set = |flag: OFlags| flags.0.cast_unsigned() & flag.bits() != 0;
         OpenMode {
+            flags: flags.0,
             write: flags.acc_mode() != OpenAccMode::O_RDONLY,
             write_only: flags.acc_mode() == OpenAccMode::O_WRONLY,
             append: set(OFlags::APPEND),
@@ -249,7 +252,11 @@ mod tests {
 
     #[test]
     fn open_flags_convert() {
-        let open = |flags: OFlags| OpenMode::new(OpenFlags(flags.bits().cast_signed()));
+        let open = |flags: OFlags| {
+            let mut mode = OpenMode::new(OpenFlags(flags.bits().cast_signed()));
+            assert_eq!(std::mem::take(&mut mode.flags), flags.bits().cast_signed());
+            mode
+        };
         assert_eq!(open(OFlags::NOATIME), OpenMode::default());
         assert!(open(OFlags::RDONLY).is_read && !open(OFlags::RDWR | OFlags::TRUNC).is_read);
         assert_eq!(
@@ -288,7 +295,7 @@ mod tests {
                 ..OpenMode::default()
             }
         );
-        assert_eq!(open(OFlags::DIRECT), open(OFlags::RDONLY));
+        assert!(open(OFlags::DIRECT).direct && !open(OFlags::RDONLY).direct);
     }
 
     #[test]

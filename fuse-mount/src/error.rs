@@ -123,7 +123,7 @@ pub enum Error {
         why: io::Error,
     },
     /// The mount is detached but its last requests did not end in time.
-    #[error("unmounted {}, but {left} requests were still running after {seconds} s; their writes may be lost", .path.display())]
+    #[error("unmounted {}, but {left} requests were still running after {seconds} s; the next mount stores what the journal holds", .path.display())]
     Unfinished {
         /// The mount point.
         path: PathBuf,

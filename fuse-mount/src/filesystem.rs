@@ -3,6 +3,7 @@
 use crate::caller::Requester;
 use crate::convert::{self, OpenMode};
 use crate::counters::Call;
+use crate::dirs::OpenDir;
 use crate::eager;
 use crate::handles::OpenFile;
 use crate::ops::coherent_write::Source;
@@ -10,7 +11,7 @@ use crate::ops::locks::LockRequest;
 use crate::procfs;
 use crate::requests::Ticket;
 use crate::state::{State, name_at};
-use boomfs_client::{Ino, Mode, SetAttr};
+use boomfs_client::{Client, Ino, KernelCall, Mode, SetAttr};
 use bytes::Bytes;
 use fuser::{
     CopyFileRangeFlags, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem,
@@ -75,7 +76,16 @@ impl FuseHandler {
     }
 
     fn file(&self, handle: FileHandle) -> Result<Arc<OpenFile>, Errno> {
-        self.state.files.get(handle.0).ok_or(Errno::EBADF)
+        let file = self.state.files.get(handle.0).ok_or(Errno::EBADF)?;
+        // It may have had locks that the journal lacks.
+        let is_doubtful = file.is_inherited && self.state.client.journal().was_incomplete();
+        (!is_doubtful).then_some(file).ok_or(Errno::EIO)
+    }
+
+    /// A directory that an earlier process has opened is opened again.
+    fn directory(&self, number: INodeNo, handle: FileHandle) -> Arc<OpenDir> {
+        let reopen = || OpenDir::new(ino(number));
+        self.state.dirs.get_or_insert(handle.0, reopen)
     }
 }
 
@@ -99,11 +109,22 @@ macro_rules! answer {
             let mut work = pin!(async {
                 $ticket.predecessors().await;
                 $state.admit(&$ticket).await?;
-                $work.await
+                let locks = match $ticket.is_change() {
+                    true => $state.locks_of(&$ticket).await?,
+                    false => Vec::new(),
+                };
+                let (id, is_resent) = ($ticket.number(), $ticket.is_resent());
+                Client::run_call(KernelCall { id, is_resent, locks }, $work).await
             });
             match $ticket.run(work.as_mut()).await {
                 Ok(Ok($value)) => $done,
-                Ok(Err(error)) => $reply.error($state.conclude(&$ticket, error).await),
+                Ok(Err(error)) => {
+                    $reply.error($state.conclude(&$ticket, error).await);
+                    if $ticket.is_resent() {
+                        // An earlier process may have opened a file for it.
+                        Box::pin($state.release($ticket.number())).await;
+                    }
+                }
                 Err(abandoned) => {
                     $reply.error(abandoned);
                     let _result = procfs::after_reply(work).await;
@@ -112,6 +133,9 @@ macro_rules! answer {
                         $discard;
                     })?
                 }
+            }
+            if $ticket.is_change() {
+                $state.client.journal().replied($ticket.number());
             }
         });
     }};
@@ -484,6 +508,7 @@ impl Filesystem for FuseHandler {
         // The kernel holds back further releases and readahead while too many requests are unanswered. The
         // client limits background closes itself.
         let mut reply = Some(reply);
+        state.client.journal().set_handle(handle.0, None);
         let is_deferred = |_: &mut _| self.file(handle).is_ok_and(|f| f.has_deferred_flush());
         if let Some(reply) = reply.take_if(is_deferred) {
             reply.ok();
@@ -514,7 +539,7 @@ impl Filesystem for FuseHandler {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
+        let dir = self.directory(number, handle);
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, false), rows => {
             let _ = rows.iter().any(|row| reply.add(INodeNo(row.attr.ino.0), row.offset, row.file_type(), row.name));
@@ -530,7 +555,7 @@ impl Filesystem for FuseHandler {
         offset: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
-        let dir = or_reply!(self.state.dirs.get(handle.0).ok_or(Errno::EBADF), reply);
+        let dir = self.directory(number, handle);
         let ticket = self.begin(Call::Readdir, request, number);
         answer!(self, ticket, reply, |state| state.list(&dir, offset, true), rows => {
             for row in rows.iter() {

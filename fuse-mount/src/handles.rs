@@ -3,22 +3,21 @@
 use crate::convert::OpenMode;
 use crate::hash::HashMap;
 use boomfs_client::{BackgroundClose, Caller, FileReader, FileWriter, Ino, LeasePeriod};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::OnceCell;
 
-/// A handle table. Numbers are never reused.
+/// A handle table. A handle's number is the ID of the request that opened it, which is unique across the processes that
+/// serve a connection.
 #[derive(Debug)]
 pub(crate) struct Handles<T> {
-    next: AtomicU64,
     table: Mutex<HashMap<u64, Arc<T>>>,
 }
 
 impl<T> Default for Handles<T> {
     fn default() -> Self {
         Handles {
-            next: AtomicU64::new(1),
             table: Mutex::default(),
         }
     }
@@ -29,10 +28,13 @@ impl<T> Handles<T> {
         act(&mut self.table.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn add(&self, item: T) -> u64 {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.with(|table| table.insert(number, Arc::new(item)));
-        number
+    /// Returns the handle that an earlier process has opened for the same request.
+    pub(crate) fn insert(&self, number: u64, item: T) -> Option<Arc<T>> {
+        self.with(|table| table.insert(number, Arc::new(item)))
+    }
+
+    pub(crate) fn get_or_insert(&self, number: u64, new: impl FnOnce() -> T) -> Arc<T> {
+        self.with(|table| table.entry(number).or_insert_with(|| new().into()).clone())
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<Arc<T>> {
@@ -66,6 +68,10 @@ pub(crate) struct OpenFile {
     /// See [`crate::open_reads`].
     pub has_read: AtomicBool,
     pub may_read_cache: AtomicBool,
+    /// The thread that opened it.
+    pub opener: u32,
+    /// An earlier process of the mount has opened it.
+    pub is_inherited: bool,
     /// The process that opened it is in `/proc`.
     pub is_opener_visible: bool,
     pub reader: FileReader,
@@ -116,13 +122,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handle_numbers_are_not_reused() {
-        let handles = Handles::default();
-        let (a, b) = (handles.add('a'), handles.add('b'));
+    fn a_repeated_open_replaces_its_handle() {
+        let (handles, a, b) = (Handles::default(), 2, 4);
+        assert_eq!(
+            (handles.insert(a, 'a'), handles.insert(b, 'b')),
+            (None, None)
+        );
         assert_eq!(handles.get(a).as_deref(), Some(&'a'));
         assert_eq!(handles.remove(a).as_deref(), Some(&'a'));
         assert_eq!(handles.get(a), None);
-        assert!(handles.add('c') > b);
+        assert_eq!(handles.insert(b, 'c').as_deref(), Some(&'b'));
+        assert_eq!(*handles.get_or_insert(b, || 'd'), 'c');
+        assert_eq!(*handles.get_or_insert(a, || 'd'), 'd');
         assert_eq!(handles.drain().len(), 2);
         assert_eq!(handles.get(b), None);
     }

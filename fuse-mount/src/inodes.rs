@@ -247,6 +247,25 @@ impl Inodes {
         })
     }
 
+    /// Records that an earlier process has opened a file, so that the kernel may have anything cached.
+    pub(crate) fn inherit_open(&self, ino: Ino) {
+        self.with(|table| {
+            let inode = table.entry(ino).or_default();
+            inode.lookups = inode.lookups.max(1);
+            (inode.has_pages, inode.had_pages) = (true, true);
+            (inode.was_read, inode.privileged) = (true, true);
+        });
+    }
+
+    /// Records that an earlier process has kept a removed file alive.
+    pub(crate) fn inherit_unlinked(&self, ino: Ino) {
+        self.with(|table| {
+            let inode = table.entry(ino).or_default();
+            (inode.lookups, inode.has_one_link) = (1, true);
+        });
+        self.keep_unlinked(ino);
+    }
+
     /// Counts a reference that the kernel takes without attributes.
     pub(crate) fn count_lookup(&self, ino: Ino) {
         self.with(|table| table.entry(ino).or_default().lookups += 1);
@@ -453,7 +472,7 @@ impl Inodes {
 
     /// Whether the file may have set-id bits or capabilities.
     pub(crate) fn may_be_privileged(&self, ino: Ino) -> bool {
-        self.with(|table| table.get(&ino).is_some_and(|inode| inode.privileged))
+        self.with(|table| table.get(&ino).is_none_or(|inode| inode.privileged))
     }
 
     /// Notes set-id bits or capabilities in attributes that are not passed to the kernel.
@@ -565,9 +584,10 @@ impl Inodes {
             let inode = table.entry(ino).or_default();
             let advice = OpenAdvice {
                 keep_cache: fresh || inode.holds(version.contents, turn),
-                forget_attributes: inode
-                    .told
-                    .is_some_and(|told| told != version || inode.size.min() < version.size),
+                // An earlier process may have given them.
+                forget_attributes: inode.told.map_or(!fresh, |told| {
+                    told != version || inode.size.min() < version.size
+                }),
             };
             if !advice.keep_cache {
                 inode.overtaking().reply_invalidates(Instant::now());

@@ -4,13 +4,11 @@
 //! `Mount::new` checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
 //! example for a NameNode failover, continues as a tokio task and does not block other requests.
 //!
-//! **Invariant:** this crate makes no namespace decisions and holds no unwritten data. It tracks the kernel's inode
-//! references, open handles, cached names, file versions and clean pages, and briefly keeps directory pages.
 //! Under `boomfs mount`, a supervisor mounts and keeps the `Connection`, and each of its workers serves it in turn
 //! through `Mount::inherit`.
 //!
-//! **Invariant:** this crate makes no namespace decisions and stores no file data. It tracks the kernel's inode
-//! references, open handles, cached names and file versions, and briefly keeps directory pages.
+//! **Invariant:** this crate makes no namespace decisions and holds no unwritten data. It tracks the kernel's inode
+//! references, open handles, cached names, file versions and clean pages, and briefly keeps directory pages.
 //!
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 
@@ -37,6 +35,7 @@ mod fusermount;
 mod gate;
 mod handles;
 mod hash;
+mod inherited;
 mod inode_update;
 mod inodes;
 mod kernel_permissions;

@@ -97,7 +97,7 @@ impl Mount {
         let session = Session::from_fd(handler, device.into(), config.acl, config);
         let session = session.map_err(|why| refused(&path, why))?;
         attach::raise_readahead(&mount.placement, options.readahead_kb);
-        let mount = Prepared::new(mount, session, phase, None).await?.serve()?;
+        let mount = Prepared::new(mount, session, phase).await?.serve()?;
         if let Err(error) = mount.verify(flags).await {
             let _ = mount.unmount().await;
             return Err(error);
@@ -105,8 +105,7 @@ impl Mount {
         Ok(mount)
     }
 
-    /// Prepares to serve a supervisor's connection, and returns the reply to its INIT request. `supervisor` is the same
-    /// for all workers of one supervisor, and unique otherwise.
+    /// Prepares to serve a supervisor's connection, and returns the reply to its INIT request.
     ///
     /// # Errors
     /// [`Error::Refused`], [`Error::NoRuntime`].
@@ -116,22 +115,17 @@ impl Mount {
         mut options: Options,
         flags: &Flags,
         inheritance: Inheritance,
-        supervisor: &str,
     ) -> Result<(Prepared, Vec<u8>), Error> {
         options.apply(flags);
         let handler = handler(client, path, &options, flags)?;
         let terms = &inheritance.terms;
-        let lineage = Lineage {
-            supervisor,
-            is_takeover: terms.reply.is_some(),
-        };
         let keeper = Keeper::Supervisor {
             can_resend: terms.can_resend(),
         };
         let (mount, phase) = Mount::of(&handler, path, &options, terms.placement.clone(), keeper);
         let started = inheritance.session(handler, session_config(&options), flags);
         let (session, reply) = started.map_err(|why| refused(path, why))?;
-        let prepared = Prepared::new(mount, session, phase, Some(lineage)).await?;
+        let prepared = Prepared::new(mount, session, phase).await?;
         Ok((prepared, reply.0))
     }
 
@@ -342,32 +336,16 @@ impl Drop for Mount {
     }
 }
 
-/// A worker's place among those of its supervisor.
-#[derive(Clone, Copy)]
-struct Lineage<'a> {
-    /// The same for all workers of one supervisor, and unique otherwise.
-    supervisor: &'a str,
-    /// An earlier worker has served this connection.
-    is_takeover: bool,
-}
-
 impl Prepared {
-    /// The last step before requests are read. A mount without a supervisor has no `lineage`.
+    /// The last step before requests are read.
     async fn new(
         mount: Mount,
         session: Session<FuseHandler>,
         phase: watch::Sender<Phase>,
-        lineage: Option<Lineage<'_>>,
     ) -> Result<Prepared, Error> {
         let connected = mount.state.notify.connect(session.notifier());
         connected.map_err(|why| refused(&mount.path, why))?;
-        if let Some(Lineage {
-            supervisor,
-            is_takeover,
-        }) = lineage
-        {
-            tracing::debug!(supervisor, is_takeover, "starting the FUSE session");
-        }
+        mount.state.take_over().await;
         Ok(Prepared {
             mount,
             session,
@@ -423,6 +401,7 @@ fn handler(
     let state = Arc::new(state);
     crate::mapped_pages::write_before_snapshots(&state);
     crate::open_reads::report_hourly(&state);
+    crate::upkeep::start(&state);
     Ok(FuseHandler {
         state,
         gate: Arc::default(),
@@ -450,6 +429,7 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io:
 /// Closes all handles, or waits for a concurrent call to do so.
 async fn close_all(state: &Arc<State>) {
     let _closing = state.closing.lock().await;
+    state.refuses_changes.store(true, Ordering::SeqCst);
     if timeout(DRAIN_DEADLINE, state.running.wait_idle())
         .await
         .is_err()

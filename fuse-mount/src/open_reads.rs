@@ -32,9 +32,8 @@ impl State {
     }
 }
 
-/// Starts the periodic tasks, which end with the mount.
+/// Starts a task that ends with the mount.
 pub(crate) fn report_hourly(state: &Arc<State>) {
-    crate::upkeep::start(state);
     let (weak, io) = (Arc::downgrade(state), state.client.io().0.clone());
     state.runtime.spawn(boomfs_io::boxed(async move {
         loop {

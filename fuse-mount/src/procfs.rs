@@ -14,6 +14,7 @@
 //! |---|---|---|---|---|
 //! | `status`, `ns/user`, `uid_map`, `gid_map` | Groups and capabilities | Exec, depending on the kernel | No; `uid_map` replaces `ns/user` | The NameNode accepts the kernel's permission check (S21). |
 //! | `status`, `stat` | Whether a signal is fatal | Exec | No | Safe calls fail with EINTR, and others time out (S28). |
+//! | `status` of it and its ancestors | The locks under which it changes files | Exec, depending on the kernel | No | The locks of all invisible processes count (S45). |
 //! | `stat` | Whether the caller is the NFS server | Exec | No | It counts as a program, and can get ESTALE. |
 //! | `syscall` | The call behind a request | Exec | Yes | The exceptions of S44 apply, and lookups use no prefetched pages. |
 //! | `syscall` | Whether an append has a second part | Exec | Yes | A recall waits for up to 5 s instead of 1 s (S9). |
@@ -29,12 +30,14 @@
 
 mod credentials;
 mod files;
+mod lineage;
 mod reader;
 mod system_call;
 mod task;
 
 pub(crate) use credentials::{Credentials, credentials, credentials_of_running};
 pub(crate) use files::{can_start_at, has_mapped, mapped_files, open_files};
+pub(crate) use lineage::lineage;
 pub(crate) use reader::{after_reply, is_visible};
 pub(crate) use system_call::{Paths, Purpose, SystemCall, Target, may_write};
 pub(crate) use task::{is_being_killed, is_dying, is_kernel_thread};

@@ -13,13 +13,14 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::abi::RESENT;
 use crate::counters::Call;
 use crate::hash::HashMap;
 use crate::procfs;
 use crate::retries::{Retry, Subject};
 use boomfs_client::Ino;
 use fuser::{Errno, INodeNo, Request, RequestId};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -58,6 +59,8 @@ struct Table {
     /// Completion events of abandoned changes.
     abandoned: HashMap<Resource, Vec<Event>>,
     killed: VecDeque<u32>,
+    /// The requests whose effect an earlier process has recorded, and that the kernel has not repeated.
+    unresent: BTreeSet<u64>,
     ended: bool,
 }
 
@@ -89,6 +92,10 @@ impl Requests {
             Call::Getlk | Call::Setlk | Call::Flush | Call::Release => Effect::Locks,
             _ => Effect::Inodes,
         };
+        let id = request.request_id().0;
+        if id & RESENT != 0 {
+            self.table().unresent.remove(&(id & !RESENT));
+        }
         Ticket {
             requests: self.clone(),
             id: request.request_id(),
@@ -102,6 +109,14 @@ impl Requests {
             interrupt: OnceLock::new(),
             completion: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn expect_resent(&self, calls: Vec<u64>) {
+        self.table().unresent.extend(calls);
+    }
+
+    pub(crate) fn take_unresent(&self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.table().unresent)
     }
 
     /// Delivers an interrupt. A waiting request registers before its handler returns, and fuser repeats an interrupt
@@ -147,6 +162,21 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
+    /// The request's ID when it was first sent.
+    pub(crate) fn number(&self) -> u64 {
+        self.id.0 & !RESENT
+    }
+
+    /// Whether an earlier process has read the request, and may have carried it out.
+    pub(crate) fn is_resent(&self) -> bool {
+        self.id.0 & RESENT != 0
+    }
+
+    /// Whether the request changes files or directories.
+    pub(crate) fn is_change(&self) -> bool {
+        self.effect == Effect::Inodes
+    }
+
     /// Adds the second inode of a rename, link or copy.
     pub(crate) fn and(mut self, inode: INodeNo) -> Ticket {
         self.inodes[1] = Some(Ino(inode.0));

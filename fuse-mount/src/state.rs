@@ -16,6 +16,7 @@ use crate::inodes::Inodes;
 use crate::lock_grants::LockGrants;
 use crate::lookup_errors::LookupErrors;
 use crate::notify::Notify;
+use crate::ops::under_locks::Lineages;
 use crate::pending::Pending;
 use crate::prefetch::{Fetched, Prefetched, Touched};
 use crate::requests::Requests;
@@ -62,6 +63,7 @@ pub(crate) struct State {
     /// When the NameNode last refused the conditions of a command although they held.
     conditions_refused: std::sync::Mutex<Option<Instant>>,
     pub lock_grants: LockGrants,
+    pub lineages: Lineages,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     /// The files that this mount is unlinking or replacing; the kernel allows one such call per file. An open that
@@ -75,6 +77,8 @@ pub(crate) struct State {
     pub running: Arc<Counters>,
     /// Held while closing all handles at unmount.
     pub closing: Mutex<()>,
+    /// The open files are being closed, although programs may still use the detached mount.
+    pub refuses_changes: AtomicBool,
     /// The kernel has forwarded a syncfs(2).
     pub receives_syncfs: AtomicBool,
     changes: AtomicU64,
@@ -109,6 +113,7 @@ impl State {
             scans: std::sync::Mutex::default(),
             conditions_refused: std::sync::Mutex::default(),
             lock_grants: LockGrants::default(),
+            lineages: Lineages::default(),
             unreleased: Unreleased::default(),
             requests,
             removals: Pending::new(),
@@ -118,6 +123,7 @@ impl State {
             notify: Notify::new(inodes),
             running: Arc::default(),
             closing: Mutex::default(),
+            refuses_changes: AtomicBool::new(false),
             receives_syncfs: AtomicBool::new(false),
             changes: AtomicU64::new(0),
             flushed: AtomicU64::new(0),

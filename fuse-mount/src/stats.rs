@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::counters::{Call, RequestStats};
 use crate::state::State;
-use boomfs_client::Traffic;
+use boomfs_client::{JournalStats, Traffic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -21,6 +21,9 @@ pub struct Stats {
     pub traffic: Traffic,
     /// That process, in its own PID namespace. `None` for a mount of a release before 0.4.0.
     pub worker_pid: Option<u32>,
+    /// What the mount has acknowledged and not stored yet.
+    #[serde(default)]
+    pub journal: JournalStats,
 }
 
 impl State {
@@ -30,6 +33,7 @@ impl State {
             calls: self.running.served(),
             traffic: self.client.traffic(),
             worker_pid: Some(std::process::id()),
+            journal: self.client.journal().stats(),
         };
         // Serializing counters cannot fail.
         serde_json::to_vec(&stats).unwrap_or_default()

@@ -28,6 +28,11 @@ async fn next_round(state: &Weak<State>) -> Option<Arc<State>> {
 /// only while it is unused, and the kernel does not report when that begins.
 async fn prune_unlinked(state: Weak<State>) {
     while let Some(state) = next_round(&state).await {
+        for ino in state.inodes.kept() {
+            state.record_kept(ino, true);
+            // The kernel may have forgotten it meanwhile.
+            state.record_kept(ino, state.inodes.is_kept(ino));
+        }
         for kept in state.inodes.kept().chunks(PRUNE_BATCH) {
             if state.notify.prune(kept).await {
                 continue;
@@ -36,6 +41,7 @@ async fn prune_unlinked(state: Weak<State>) {
                 .iter()
                 .filter(|ino| state.inodes.release_renamed(**ino))
             {
+                state.record_kept(*ino, false);
                 state.client.note_close_of_unlinked(*ino);
             }
         }

@@ -1,6 +1,7 @@
 //! `boomfs status`: nodes, capacity and health.
 
 use crate::admin::jobs::Jobs;
+use crate::admin::journals::Undelivered;
 use crate::admin::partitions::{self, Impaired, Report};
 use crate::admin::storage::Storage;
 use crate::admin::{detached, snapshots, state, trash_hints};
@@ -40,6 +41,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     .await?;
     let storage = Storage::read(&reports).await?;
     let restores = open_restores(&reports).await?;
+    let undelivered = Undelivered::read(&reports).await?;
     let schedules = snapshots::failing_schedules(&reports).await?;
     let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
@@ -49,7 +51,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     client.close().await?;
     let insecure = discovery::is_insecure(&args.cluster)?;
-    let verdict = overall(&status, &reports, schedules.len()) + &in_trash;
+    let verdict = overall(&status, &reports, schedules.len(), undelivered.warning()) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status, impaired);
         if let Some(all) = all.as_object_mut() {
@@ -66,6 +68,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             );
             all.insert("failing_schedules".to_owned(), json!(schedules));
             storage.add_to(all);
+            undelivered.add_to(all);
             jobs.add_to(all)?;
         }
         return output::json(&all);
@@ -74,6 +77,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     for schedule in &schedules {
         output::line(&output::plain(&schedule.to_string()))?;
     }
+    undelivered
+        .lines()
+        .try_for_each(|line| output::line(&line))?;
     for (report, since) in reports.iter().zip(&restores) {
         if let Some(since) = since {
             output::line(&format!(
@@ -140,12 +146,18 @@ fn total(reports: &[Report]) -> anyhow::Result<Status> {
 }
 
 /// The one-line health summary of all partitions.
-fn overall(total: &Status, reports: &[Report], failing_schedules: usize) -> String {
+fn overall(
+    total: &Status,
+    reports: &[Report],
+    failing_schedules: usize,
+    conflicts: Option<String>,
+) -> String {
     let mut wrong = Vec::from_iter(Some(verdict(total)).filter(|verdict| verdict != "healthy"));
     wrong.extend(
         (failing_schedules > 0)
             .then(|| format!("{failing_schedules} snapshot schedule(s) failing")),
     );
+    wrong.extend(conflicts);
     let mut is_first = true;
     for report in reports {
         let problems = match &report.status {

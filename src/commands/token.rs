@@ -56,7 +56,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let authority = credentials::authority(&io, &args.cluster).await?;
     let authority = authority
         .context("cannot create a token: the cluster runs without authentication (--insecure)")?;
-    let client = connection::connect_as(io.clone(), &args.cluster, "token", false).await?;
+    let client = connection::connect_as(io.clone(), &args.cluster, "token").await?;
     credentials::renew_if_due(&io, &args.cluster).await;
     let made = make(&client, &args, authority).await;
     let closed = client.close().await;

@@ -5,8 +5,9 @@ mod group;
 use crate::admin::attach::REGISTRATION_TIMEOUT;
 use crate::admin::{ADMIN, partitions};
 use crate::credentials::{self, Issuer};
-use crate::data_dir::{self, DataDir};
+use crate::data_dir::{self, DataDir, JOURNALS};
 use crate::discovery::ClusterFile;
+use crate::host::journals::JournalDir;
 use crate::host::{self, Signals, mountpoint, users};
 use crate::http::{self, metrics};
 use crate::log::note;
@@ -129,6 +130,8 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
     let outcome = running.run(&mut signals).await;
     let file = running.cluster_file(args.insecure);
     let clean = running.stop(&io, &mut signals).await;
+    // It stays if it holds a journal.
+    let _ = std::fs::remove_dir(dir.path.join(JOURNALS));
     file.write(&io, &dir.path).await?;
     outcome?;
     if !clean {
@@ -208,6 +211,7 @@ struct Components {
     partitions: Vec<Group>,
     datanodes: Vec<DataNode>,
     client: Option<Client>,
+    journal: Option<JournalDir>,
     mount: Option<Mount>,
     gateway: Option<Gateway>,
     webhdfs: Option<boomfs_console::FileServer>,
@@ -324,7 +328,9 @@ async fn start(
         deadline: flags.deadline(config.deadline),
         ..config.clone()
     };
-    let client = Client::connect(admin_io.clone(), for_mount).await?;
+    let root = mountpoint::journal_root(&args.options).unwrap_or_else(|| dir.path.join(JOURNALS));
+    let journal = running.journal.insert(JournalDir::create(&root, path)?);
+    let client = journal.connect(&admin_io, for_mount).await?;
     running.client = Some(client.clone());
     group::add_members(io, &client, &running.namenodes).await?;
     claim_root_directory(&client).await?;
@@ -343,6 +349,9 @@ async fn start(
             &mut running.partitions,
         )
         .await?;
+    if let Some(journal) = &running.journal {
+        journal.deliver_others(&client, config.clone()).await;
+    }
     if !args.no_observer {
         running.observer = Some(start_observer(&issuer, config.namenodes.clone()).await?);
     }
@@ -598,6 +607,9 @@ impl Components {
                 client.close().await.map_err(Into::into)
             })
             .await;
+        }
+        if let Some(journal) = self.journal.take() {
+            journal.remove_if_empty();
         }
         for node in self.datanodes.drain(..) {
             let stopping = async move {

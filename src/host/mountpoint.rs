@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The options of `-o`, for error messages.
-const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, syncfs, nosyncfs, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME";
+const KNOWN: &str = "ro, rw, sync, async, dev, nodev, suid, nosuid, exec, noexec and the other generic options of mount(8), remount, hard, soft, syncfs, nosyncfs, delegate=new, delegate=all, allow_other, noallow_other, attr_timeout=SECONDS, readahead_kb=N, threads=N, fsname=NAME, journal=DIR";
 
 /// Options that mount(8) interprets itself. It passes the flags that they imply separately.
 const FOR_OTHERS: [&str; 16] = [
@@ -91,8 +91,18 @@ pub async fn close(client: &Client) -> anyhow::Result<()> {
     };
     let closed = tokio::time::timeout(limit, client.close()).await;
     Ok(closed.ok().context(
-        "cannot close the session: the cluster does not respond; buffered writes may be lost",
+        "cannot close the session: the cluster does not respond; the next mount stores what the journal holds",
     )??)
+}
+
+/// The directory that `-o journal=DIR` names.
+pub fn journal_root(lists: &[String]) -> Option<PathBuf> {
+    let words = split(lists);
+    let named = words
+        .iter()
+        .rev()
+        .find_map(|word| word.strip_prefix("journal="));
+    named.map(|dir| dir.replace("\\,", ",").into())
 }
 
 /// Splits the arguments of `-o` at commas, except after a backslash or between double quotes.
@@ -158,6 +168,7 @@ fn set(options: &mut Options, word: &str) -> Option<()> {
             options.n_threads = value.parse().ok().filter(|n| (1..=64).contains(n))?
         }
         Some(("fsname", value)) if !value.is_empty() => options.fs_name = value.replace("\\,", ","),
+        Some(("journal", value)) if !value.is_empty() => {}
         // The kernel lists these, and mount(8) passes them back on a remount.
         Some(("user_id" | "group_id" | "blksize", _)) => {}
         None if word == REMOUNT || WITHOUT_EFFECT.contains(&word) => {}

@@ -157,7 +157,7 @@ pub fn gateway(gateway: &Gateway) -> Source {
 pub fn mount(mount: &Mount, client: &Client) -> Source {
     let (monitor, client) = (mount.monitor(), client.clone());
     Box::new(move |out| {
-        let t = client.traffic();
+        let (t, journal) = (client.traffic(), client.journal().stats());
         add(out, "mount", &[], &[
             ("namenode_reads", Counter(t.questions as f64), "Read requests sent to NameNodes."),
             ("namenode_commands", Counter(t.commands as f64), "Write requests sent to NameNodes."),
@@ -165,6 +165,10 @@ pub fn mount(mount: &Mount, client: &Client) -> Source {
             ("datanode_requests", Counter(t.requests as f64), "Requests sent to DataNodes."),
             ("written_bytes", Counter(t.written_bytes as f64), "File data sent to DataNodes, before replication."),
             ("read_bytes", Counter(t.read_bytes as f64), "File data received from DataNodes."),
+            ("journal_entries", Gauge((journal.operations + journal.writes) as f64), "Acknowledged operations and writes that the cluster has not stored yet."),
+            ("journal_bytes", Gauge(journal.bytes as f64), "Size of the journal on the local disk."),
+            ("journal_failed", Gauge(journal.has_failed.into()), "1 while the journal cannot be written, so that calls wait for the cluster."),
+            ("conflicts", Counter(journal.conflicts as f64), "Acknowledged changes that could not be applied, and are kept in lost+found."),
         ]);
         for (call, served) in monitor.calls() {
             let latency = Histogram { sum: monitor.time_in(call).as_secs_f64(), buckets: buckets(&served) };

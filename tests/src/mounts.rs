@@ -79,10 +79,11 @@ impl<'a> Mounts<'a> {
         (0..self.cluster.datanodes()).try_for_each(|at| self.cluster.kill_datanode(at))
     }
 
-    /// The ID of a mount process.
-    pub fn pid(&self, at: usize) -> Result<u32> {
+    /// The process IDs of a mount's supervisor and worker.
+    pub fn pids(&self, at: usize) -> Result<[u32; 2]> {
         let process = self.processes.get(at).and_then(Option::as_ref);
-        Ok(process.context("it does not run")?.pid())
+        let process = process.context("it does not run")?;
+        Ok([process.pid(), process.worker_pid()])
     }
 
     /// Sends a signal to a mount process.

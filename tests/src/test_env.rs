@@ -166,6 +166,7 @@ impl TestEnv {
             .env_remove("NOTIFY_SOCKET")
             .env("BOOMFS_CONFIG", "")
             .env("XDG_CONFIG_HOME", self.path("config"))
+            .env("XDG_STATE_HOME", self.path("state"))
             .current_dir(self.path("."));
         command
     }

@@ -154,13 +154,13 @@ fn a_mount_that_is_killed_during_an_invalidation_releases_its_callers() -> Resul
     let sh = |script: &str| env.sh(&env.path("."), script);
     sh("head -c 2M /dev/urandom >mount-0/f; sync mount-0/f")?;
     mounts.cluster.pause_datanode(0, true)?;
+    let [supervisor, worker] = mounts.pids(1)?;
     let script = format!(
         "await_page() {{ until grep -qsE 'folio|page' /proc/$1/task/*/wchan; do sleep 0.1; done; }}
         exec 7<mount-1/f; cat <&7 >/dev/null & reader=$!
         await_page $reader; truncate -s 1M mount-0/f
         flock 7 & exec 7<&-
-        await_page {0}; kill -9 {0}; wait $reader || echo failed; wait",
-        mounts.pid(1)?
+        await_page {worker}; kill -9 {supervisor}; wait $reader || echo failed; wait"
     );
     assert_eq!(sh(&script)?, "failed\n");
     mounts.kill(1)?;

@@ -31,6 +31,7 @@ mod guarantees;
 mod host_names;
 mod install;
 mod invalidation;
+mod journals;
 mod kernel;
 mod listings;
 mod locks;

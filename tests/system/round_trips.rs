@@ -48,7 +48,8 @@ fn system_calls_cost_a_fixed_number_of_commands_and_read_requests() -> Result<()
         ("unlink_file $D/moved", [1, 0]),
     ];
     let with_contents = [
-        ("write_file $D/full", [4, 1]),
+        // The first write reads the file's quota.
+        ("write_file $D/full", [4, 2]),
         // After a file with contents, `Create` also allocates a block.
         ("write_file $D/next", [3, 1]),
         ("create_file $D/unused", [2, 1]),

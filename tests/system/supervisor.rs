@@ -136,10 +136,14 @@ fn callers_can_be_killed_while_a_successor_waits_for_the_namenode() -> Result<()
     )?;
     writer.ready(MINUTE)?;
     parts.namenode.kill()?;
+    // A successor that finds a session in the journal serves at once.
+    mount.signal(Signal::STOP)?;
+    fs::remove_dir_all(env.path("state"))?;
+    signal(mount.pid(), Signal::CONT)?;
     end_worker(&mount, Signal::KILL)?;
     let successor = mount.worker_pid();
-    let mut patient = Process::start("patient", &mut env.shell("exec mkdir other/d"))?;
     ensure!(env.script("timeout 2 stat other/g")?.code == Some(124));
+    let mut patient = Process::start("patient", &mut env.shell("exec mkdir other/d"))?;
     writer.kill()?;
     parts.restart_namenode()?;
     ensure!(patient.wait(MINUTE)?.success(), "{:?}", patient.stderr());

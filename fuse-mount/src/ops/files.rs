@@ -14,7 +14,7 @@ use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, name_of};
 use boomfs_client::{
     At, Attr, Caller, Client, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,
-    LeasePeriod, Mode, Seek, WriteOutcome, errno,
+    LeasePeriod, Mode, OpenHandle, Seek, WriteOutcome, errno,
 };
 use bytes::Bytes;
 use fuser::{Errno, FallocateFlags, FileAttr, FopenFlags, Whence};
@@ -58,7 +58,7 @@ impl State {
             .finish_open(ticket, requester, &file, kill_set_id)
             .await
         {
-            Ok(flags) => Ok((self.files.add(file), flags)),
+            Ok(flags) => Ok((self.add_handle(ticket, file, requester.uid).await, flags)),
             Err(errno) => {
                 self.end_open(&file).await;
                 Err(errno)
@@ -66,8 +66,23 @@ impl State {
         }
     }
 
+    async fn add_handle(&self, ticket: &Ticket, file: OpenFile, uid: u32) -> u64 {
+        let handle = OpenHandle {
+            ino: file.ino,
+            flags: file.opened.flags,
+            uid,
+            thread: file.opener,
+        };
+        let number = ticket.number();
+        self.client.journal().set_handle(number, Some(handle));
+        if let Some(earlier) = self.files.insert(number, file) {
+            Box::pin(self.end_open(&earlier)).await;
+        }
+        number
+    }
+
     /// Registers the open first, so that the inode survives a concurrent unlink.
-    async fn begin_open(
+    pub(crate) async fn begin_open(
         &self,
         ino: Ino,
         opened: OpenMode,
@@ -84,6 +99,8 @@ impl State {
                 writes_as: self.checked_as(uid),
                 has_read: false.into(),
                 may_read_cache: false.into(),
+                opener: thread,
+                is_inherited: false,
                 is_opener_visible: crate::procfs::is_visible(thread),
                 reader,
                 writer: OnceCell::new(),
@@ -241,9 +258,7 @@ impl State {
             // Another mount just created an entry of another type. The kernel repeats the lookup.
             return Err(Errno::ESTALE);
         }
-        let made = self
-            .open_created(&caller, attr, opened, ticket.thread)
-            .await?;
+        let made = self.open_created(&caller, attr, opened, ticket).await?;
         self.record_entry(at.base, name_of(&at), &made.0, ticket.arrived);
         Ok(made)
     }
@@ -263,9 +278,7 @@ impl State {
         self.changed();
         let attr = made.map_err(|error| failed("open with O_TMPFILE", &error))?;
         let ino = attr.ino;
-        let made = self
-            .open_created(caller, attr, opened, ticket.thread)
-            .await?;
+        let made = self.open_created(caller, attr, opened, ticket).await?;
         if self.inodes.has_no_permissions(dir) {
             self.inodes.mark_copy_up(ino);
         }
@@ -277,15 +290,19 @@ impl State {
         caller: &Caller,
         attr: Attr,
         opened: OpenMode,
-        thread: u32,
+        ticket: &Ticket,
     ) -> Result<(FileAttr, u64, FopenFlags), Errno> {
         let file = self
-            .begin_open(attr.ino, opened, caller.uid, thread)
+            .begin_open(attr.ino, opened, caller.uid, ticket.thread)
             .await?;
         match self.finish_create(caller, &file, attr).await {
             Ok((attr, flags)) => {
                 let shown = self.present(attr, true);
-                Ok((shown, self.files.add(file), flags))
+                Ok((
+                    shown,
+                    self.add_handle(ticket, file, caller.uid).await,
+                    flags,
+                ))
             }
             Err(error) => {
                 self.end_open(&file).await;
@@ -345,7 +362,7 @@ impl State {
         if from_pages {
             self.inodes.wrote_pages(file.ino);
         }
-        // Earlier buffered writes may be lost too.
+        // The kernel keeps the data of a failed write in its pages.
         let wrote = wrote.inspect_err(|_| self.distrust_pages(file.ino));
         let wrote = wrote.map_err(fail)?;
         self.inodes
@@ -424,7 +441,7 @@ impl State {
         let Some(writer) = file.writer.get() else {
             // The kernel writes mapped pages back through the handle that mapped the file last.
             if file.opened.write
-                && self.inodes.unflushed_pages(file.ino).is_some()
+                && (file.is_inherited || self.inodes.unflushed_pages(file.ino).is_some())
                 && let Some(writer) = self.client.writer(file.ino)
             {
                 return self.flush_now(&writer).await;
@@ -483,7 +500,7 @@ impl State {
             return;
         };
         if let Some(writer) = file.writer.get() {
-            let result = writer.flush().await;
+            let result = writer.flush_patiently().await;
             if let Err(error) = &result {
                 failed("close", error);
                 closing.failed();
@@ -512,6 +529,9 @@ impl State {
         };
         self.deferred.expedite();
         let result = result.and(self.client.settle_closed().await);
+        if result.is_ok() {
+            self.client.sync_inherited(Some(file.ino)).await;
+        }
         self.changed();
         result.map_err(|error| failed_inode("fsync", &error))
     }
@@ -521,6 +541,7 @@ impl State {
         self.receives_syncfs.store(true, Ordering::Relaxed);
         let names = self.fsync_names().await;
         let synced = self.client.sync_all().await;
+        self.client.sync_inherited(None).await;
         self.changed();
         names.and(synced.map_err(|error| failed("syncfs", &error)))
     }
@@ -638,6 +659,7 @@ impl State {
     /// [`State::flush`] reports them.
     pub(crate) async fn release(&self, number: u64) {
         if let Some(file) = self.files.remove(number) {
+            self.client.journal().set_handle(number, None);
             self.client.unlock_handle(file.ino, number).await;
             self.unreleased.released(file.ino, number);
             self.end_open(&file).await;

@@ -119,7 +119,8 @@ impl State {
         let dir = OpenDir::new(ino);
         let waits = self.check_is_remote(ino);
         if will_list && waits && self.preload_checked(&dir).await {
-            return Ok(self.dirs.add(dir));
+            self.dirs.insert(ticket.number(), dir);
+            return Ok(ticket.number());
         }
         let preload = async {
             if will_list && waits && self.list(&dir, 0, false).await.is_ok() {
@@ -130,7 +131,8 @@ impl State {
         if let Some(attr) = checked? {
             self.check_directory_permissions(ticket, &attr).await?;
         }
-        Ok(self.dirs.add(dir))
+        self.dirs.insert(ticket.number(), dir);
+        Ok(ticket.number())
     }
 
     /// Reads the first page with one request that also confirms the directory's cached path, if that is possible.

@@ -145,6 +145,7 @@ impl State {
     pub(crate) fn forget(&self, id: Ino, lookups: u64) {
         let ino = self.substitutes.release(id);
         if self.inodes.forget(ino, lookups) {
+            self.record_kept(ino, false);
             self.client.note_close_of_unlinked(ino);
         }
         if !self.inodes.is_known(ino) {

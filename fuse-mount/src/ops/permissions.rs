@@ -53,6 +53,8 @@ impl State {
             return Ok(());
         }
         let is_ordinary = requester.uid != 0 && !requester.caller(false).is_authorized();
+        // An earlier process has answered the lookup, which may have been part of a retry.
+        let is_retry = is_retry || known.told.is_none();
         if difference == Difference::Mode {
             self.invalidate_permissions(attr).await;
             // Only the kernel can apply capabilities, and a program's set-id bits.
@@ -84,14 +86,15 @@ impl State {
         ticket: &Ticket,
         attr: &Attr,
     ) -> Result<(), Errno> {
-        match self.inodes.permissions(attr.ino).difference(attr) {
+        let known = self.inodes.permissions(attr.ino);
+        match known.difference(attr) {
             Difference::None => return Ok(()),
             // Every change of an entry looks like this, and concurrent retries of such callers cannot be told apart.
             Difference::Acl if ticket.thread == 0 => return Ok(()),
             Difference::Acl | Difference::Mode => {}
         }
         self.invalidate_permissions(attr).await;
-        repeat(ticket, false)
+        repeat(ticket, known.told.is_none())
     }
 
     async fn invalidate_permissions(&self, attr: &Attr) {

@@ -13,6 +13,7 @@ use crate::retries::Retry;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Ino, errno};
 use fuser::{Errno, FileAttr, FileType};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Whether a request adds or removes a name.
@@ -36,10 +37,11 @@ fn resolves(call: Call) -> bool {
     matches!(call, Getattr | Getxattr | Lookup | Readlink)
 }
 
-/// Whether the request is a retry that has looked the inode up, or has reached it without any name.
+/// Whether the request is a retry that has looked the inode up, or has reached it without any name. A resent request may
+/// be one.
 fn is_retry_for(ticket: &Ticket, ino: Ino) -> bool {
     let retry = ticket.retry.get();
-    retry.is_some_and(|retry| retry.has_found(ino) || retry.was_refused(ino))
+    ticket.is_resent() || retry.is_some_and(|retry| retry.has_found(ino) || retry.was_refused(ino))
 }
 
 pub(super) fn is_retry(ticket: &Ticket) -> bool {
@@ -55,8 +57,11 @@ async fn may_be_bind(ticket: &Ticket) -> bool {
 
 impl State {
     /// Records that the thread has resumed, and notes in the ticket whether its request completes a retry. Fails if the
-    /// lookup that led to the request has timed out.
+    /// lookup that led to the request has timed out, and for a change while the mount ends.
     pub(crate) async fn admit(&self, ticket: &Ticket) -> Result<(), Errno> {
+        if ticket.is_change() && self.refuses_changes.load(Ordering::SeqCst) {
+            return Err(Errno::ENOTCONN);
+        }
         if let Some(ino) = ticket.inodes[0].filter(|_| ticket.call != Call::Read) {
             self.inodes
                 .with_size(ino, |size, _| size.resumed(ticket.thread));

@@ -28,8 +28,8 @@ const MAX_MESSAGE: usize = 64 << 10;
 pub enum Order {
     /// The previous worker may still be running.
     Start {
-        /// The same for all workers of one supervisor, and unique otherwise.
-        supervisor: String,
+        /// The directory of the journal, which all workers of one supervisor share.
+        journal: std::path::PathBuf,
         /// `None` for the first worker, which connects before there is a mount.
         terms: Option<Terms>,
     },

@@ -74,6 +74,7 @@ fn since(now: &Stats, before: &Stats) -> Stats {
         calls,
         traffic,
         worker_pid: now.worker_pid,
+        journal: now.journal,
     }
 }
 
@@ -108,8 +109,18 @@ fn shown(stats: &Stats, when: &str) -> String {
         read_bytes,
     } = stats.traffic;
     let (written, read) = (output::size(written_bytes), output::size(read_bytes));
+    let journal = stats.journal;
+    let state = match journal.has_failed {
+        true => "cannot be written".to_owned(),
+        false => output::size(journal.bytes),
+    };
+    let journal = format!(
+        "{state}, {} operations and {} writes not yet stored, {} conflicts",
+        journal.operations, journal.writes, journal.conflicts
+    );
     format!(
         "{when}:\n{table}\n\
+         Journal: {journal}\n\
          NameNode: {questions} read requests, {commands} write requests, {undecided} not yet committed\n\
          DataNodes: {requests} requests, {written} written, {read} read\n"
     )

@@ -9,11 +9,11 @@ use super::channel::{Order, Report};
 use super::child::{End, Worker};
 use super::program::{self, Program};
 use super::restart::{Requester, Requests};
+use crate::host::journals::{self, JournalDir};
 use crate::host::{Signals, mountpoint};
 use crate::{errors, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_fuse_mount::{Connection, Options, Terms};
-use boomfs_io::Io;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -95,7 +95,7 @@ async fn dismiss(mut worker: Worker) {
 struct Launcher {
     args: Args,
     verbose: u8,
-    id: String,
+    journal: JournalDir,
     /// The binary of the last worker that has served.
     program: Program,
     installed: PathBuf,
@@ -109,11 +109,13 @@ impl Launcher {
             .map_or_else(program::installed_path, Ok)?;
         let mut args = args.resolve()?;
         args.dir = path;
-        let io = Io::real();
+        let root = mountpoint::journal_root(&args.options);
+        let root = root.unwrap_or_else(|| journals::default_root(&args.dir));
+        let journal = JournalDir::create(&root, &args.dir)?;
         Ok(Launcher {
             args,
             verbose,
-            id: format!("{:016x}{:016x}", io.random_u64(), io.random_u64()),
+            journal,
             program: Program::running(&installed)?,
             installed,
         })
@@ -124,7 +126,7 @@ impl Launcher {
         // Later workers start in the supervisor's new session.
         command.args((self.args.detached && terms.is_none()).then_some("--detached"));
         let start = Order::Start {
-            supervisor: self.id.clone(),
+            journal: self.journal.path().to_owned(),
             terms: terms.cloned(),
         };
         Worker::spawn(command, &start)
@@ -135,6 +137,12 @@ impl Launcher {
         if let Some(all) = worker.namenodes.take() {
             self.args.cluster.namenodes = all;
         }
+    }
+}
+
+impl Drop for Launcher {
+    fn drop(&mut self) {
+        self.journal.remove_if_empty();
     }
 }
 

@@ -4,12 +4,13 @@ use super::args::Args;
 use super::background;
 use super::channel::{Channel, Failure, Order, Report};
 use crate::errors::{self, Reported};
+use crate::host::journals::JournalDir;
 use crate::host::{Signals, mountpoint};
 use crate::http::{self, metrics};
 use crate::options::{ClusterOptions, token};
 use crate::{connection, credentials, log};
 use anyhow::{Context, bail};
-use boomfs_client::Client;
+use boomfs_client::{Client, Config};
 use boomfs_fuse_mount::{Flags, Inheritance, Mount, Slot};
 use boomfs_io::{Io, address, keyring};
 use rustix::process::Signal;
@@ -75,9 +76,11 @@ async fn exchange(channel: &Channel, report: &Report) -> anyhow::Result<(Order, 
 async fn serve(args: &Args, slot: Slot, channel: &Channel) -> anyhow::Result<Report> {
     // A terminal or a service manager signals the whole group, and the supervisor decides what follows.
     let _ignored = Signals::install()?;
-    let (Order::Start { supervisor, terms }, _) = receive(channel).await? else {
+    let (Order::Start { journal, terms }, _) = receive(channel).await? else {
         bail!("the supervisor did not send its terms");
     };
+    let journal = JournalDir::join(&journal)
+        .with_context(|| format!("cannot open the journal in {}", journal.display()))?;
     let options = mountpoint::options(&args.options)?;
     let flags = mountpoint::flags(&args.options);
     let is_takeover = terms.is_some();
@@ -90,7 +93,7 @@ async fn serve(args: &Args, slot: Slot, channel: &Channel) -> anyhow::Result<Rep
     let proc_pid = own.and_then(|pid| pid.to_str()?.parse().ok());
     exchange(channel, &Report::Checked { proc_pid }).await?;
 
-    let client = connect(&io, args, &cluster, &supervisor, is_takeover).await?;
+    let client = connect(&io, args, &cluster, &journal, is_takeover).await?;
     let starting = async {
         credentials::spawn_renewal(
             &io,
@@ -106,15 +109,8 @@ async fn serve(args: &Args, slot: Slot, channel: &Channel) -> anyhow::Result<Rep
             device,
             terms,
         };
-        let (prepared, init_reply) = Mount::inherit(
-            client.clone(),
-            &args.dir,
-            options,
-            &flags,
-            inheritance,
-            &supervisor,
-        )
-        .await?;
+        let (prepared, init_reply) =
+            Mount::inherit(client.clone(), &args.dir, options, &flags, inheritance).await?;
         let (Order::Serve, _) = exchange(channel, &Report::Prepared { init_reply }).await? else {
             bail!("the supervisor has given up the mount");
         };
@@ -150,25 +146,32 @@ fn cluster_options(args: &Args, flags: &Flags) -> anyhow::Result<ClusterOptions>
     Ok(cluster)
 }
 
-/// Connects the mount's client. No other worker of `supervisor` runs, and a successor waits for the NameNodes for as
-/// long as it takes.
+/// Connects the mount's client. No other worker runs, and a successor waits for the NameNodes for as long as it takes.
 async fn connect(
     io: &Io,
     args: &Args,
     cluster: &ClusterOptions,
-    supervisor: &str,
+    journal: &JournalDir,
     is_takeover: bool,
 ) -> anyhow::Result<Client> {
-    tracing::debug!(supervisor, is_takeover, "connecting");
-    let purpose = format!("mount {}", args.dir.display());
-    loop {
-        match connection::connect_as(io.clone(), cluster, &purpose, args.clear_data).await {
+    let config = Config {
+        clear_data: args.clear_data,
+        ..connection::config(cluster, &format!("mount {}", args.dir.display()))?
+    };
+    let client = loop {
+        let connected = journal.connect(io, config.clone()).await;
+        match connected.map_err(connection::explain(&config)) {
             Err(error) if is_takeover && errors::is_unreachable(&error) => {
                 tracing::warn!("{}; trying again", errors::line(&error));
             }
-            connected => return connected,
+            connected => break connected?,
         }
+    };
+    let present = journal.deliver_others(&client, config);
+    if !is_takeover {
+        present.await;
     }
+    connection::select_partition(client, cluster).await
 }
 
 /// The steps whose failure fails `boomfs mount`. Returns the HTTP server.

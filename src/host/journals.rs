@@ -1,0 +1,234 @@
+//! The directories that hold the journals of mounts, and the delivery of those that were left behind.
+//!
+//! **Invariant:** the processes of a mount hold a shared lock on its directory, and one that delivers it an exclusive lock.
+
+use crate::errors;
+use anyhow::Context;
+use boomfs_client::{Client, Config, Journal};
+use boomfs_io::Io;
+use boomfs_wire::role;
+use rustix::fs::{Access, FsWord};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The file that says which clients may deliver a journal.
+const OWNER: &str = "owner";
+/// How long a new mount waits for progress with an earlier journal before it starts.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The interval at which a running mount looks for journals.
+const RESCAN: Duration = Duration::from_secs(5);
+/// FUSE, NFS, CIFS, SMB2 and CephFS. These may hang with the network, or be shared with other machines.
+const REMOTE: [u32; 5] = [0x6573_5546, 0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
+
+/// The directory for the journals of this user's mounts. It is on a local filesystem, and not below `mount`.
+pub fn default_root(mount: &Path) -> PathBuf {
+    let named = |name| std::env::var_os(name).map(PathBuf::from);
+    let state = named("XDG_STATE_HOME").filter(|path| path.is_absolute());
+    let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
+    let uid = rustix::process::geteuid().as_raw();
+    let preferred = state.map(|state| state.join("boomfs/journals"));
+    preferred
+        .filter(|root| !root.starts_with(mount) && is_usable(root))
+        .unwrap_or_else(|| format!("/var/tmp/boomfs-journals-{uid}").into())
+}
+
+fn is_usable(root: &Path) -> bool {
+    let is_local = |kind: FsWord| !REMOTE.contains(&(kind as u32));
+    root.ancestors()
+        .find(|path| path.exists())
+        .is_some_and(|path| {
+            rustix::fs::access(path, Access::WRITE_OK).is_ok()
+                && rustix::fs::statfs(path).is_ok_and(|about| is_local(about.f_type))
+        })
+}
+
+/// The directory of one mount's journal, locked.
+pub struct JournalDir {
+    path: PathBuf,
+    /// `None` if the directory could not be made. Calls then wait for the cluster.
+    _lock: Option<File>,
+}
+
+impl JournalDir {
+    /// Makes a new directory under `root`.
+    pub fn create(root: &Path, mount: &Path) -> anyhow::Result<JournalDir> {
+        let path = std::path::absolute(root)?.join(format!("{:016x}", Io::real().random_u64()));
+        let create = || {
+            if path.starts_with(mount) {
+                return Err(io::Error::other("it is below the mount point"));
+            }
+            DirBuilder::new().mode(0o700).recursive(true).create(root)?;
+            let uid = rustix::process::geteuid().as_raw();
+            if ![0, uid].contains(&fs::symlink_metadata(root)?.uid()) {
+                return Err(io::Error::other("it belongs to another user"));
+            }
+            DirBuilder::new().mode(0o700).create(&path)
+        };
+        let is_unwritable = |why: &io::Error| {
+            use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+            matches!(why.kind(), QuotaExceeded | ReadOnlyFilesystem | StorageFull)
+        };
+        let joined = match create() {
+            Err(why) if !is_unwritable(&why) => Err(why),
+            _ => JournalDir::join(&path),
+        };
+        joined.with_context(|| {
+            let root = root.display();
+            format!("cannot keep a journal in {root}; name another directory with -o journal=DIR")
+        })
+    }
+
+    /// Shares the directory of a running mount.
+    pub fn join(path: &Path) -> io::Result<JournalDir> {
+        let _lock = match File::open(path) {
+            Err(why) if why.kind() == ErrorKind::NotFound => None,
+            opened => Some(opened?),
+        };
+        _lock.iter().try_for_each(File::lock_shared)?;
+        let path = path.to_owned();
+        Ok(JournalDir { path, _lock })
+    }
+
+    /// Takes a directory that no process uses, if it has this owner.
+    fn adopt(path: PathBuf, owner: &str) -> Option<JournalDir> {
+        let _lock = File::open(&path).ok()?;
+        let is_own = _lock.metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
+        let is_ours = || match fs::read_to_string(path.join(OWNER)) {
+            Ok(found) => found == owner,
+            // The disk was full. The journal itself names its cluster.
+            Err(_) => fs::read_dir(&path).is_ok_and(|mut files| files.next().is_some()),
+        };
+        // Another process may have delivered it before the lock was taken.
+        let is_free = is_own && is_ours() && _lock.try_lock().is_ok() && is_ours();
+        let _lock = Some(_lock);
+        is_free.then_some(JournalDir { path, _lock })
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Connects the mount's client, which continues where an earlier process of this mount has stopped.
+    pub async fn connect(&self, io: &Io, config: Config) -> Result<Client, boomfs_client::Error> {
+        let journal = Journal::open(io, &self.path).await?;
+        let client = Client::with_journal(io.clone(), config, journal, true).await?;
+        let path = self.path.join(OWNER);
+        if !path.exists()
+            && let Err(error) = io.write_atomic(&path, owner(&client).as_bytes()).await
+        {
+            tracing::debug!("cannot write {}: {error}", path.display());
+        }
+        Ok(client)
+    }
+
+    /// Removes the directory if its client has closed an empty journal.
+    pub fn remove_if_empty(&self) {
+        let is_empty = fs::read_dir(&self.path).is_ok_and(|mut entries| {
+            entries.all(|one| one.is_ok_and(|one| one.file_name() == OWNER))
+        });
+        if is_empty
+            && let Err(error) = fs::remove_dir_all(&self.path)
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::warn!("cannot remove {}: {error}", self.path.display());
+        }
+    }
+
+    /// Delivers the journals that other mounts of this cluster have left beside this one, now and as long as the
+    /// process runs. The future completes once the present ones are delivered, or make no progress.
+    pub fn deliver_others(
+        &self,
+        client: &Client,
+        config: Config,
+    ) -> impl Future<Output = ()> + use<> {
+        let root = self.path.with_file_name("");
+        let (io, owner) = (client.io().0.clone(), owner(client));
+        let namenodes = client.namenodes_source();
+        let start_all = move |io: &Io| {
+            let entries = fs::read_dir(&root).into_iter().flatten().flatten();
+            let found = entries.filter_map(|entry| JournalDir::adopt(entry.path(), &owner));
+            let mut config = config.clone();
+            config.namenodes.extend(namenodes());
+            Vec::from_iter(found.map(|dir| Delivery::start(io, config.clone(), dir)))
+        };
+        let (present, for_later) = (start_all(&io), io.clone());
+        tokio::spawn(async move {
+            loop {
+                for_later.sleep(RESCAN).await;
+                start_all(&for_later);
+            }
+        });
+        async move {
+            for delivery in present {
+                delivery.wait_while_progressing(&io).await;
+            }
+        }
+    }
+}
+
+/// The cluster, and for a restricted certificate its holder.
+fn owner(client: &Client) -> String {
+    let badges = client.io().0.badges();
+    let limited = badges
+        .iter()
+        .filter(|badge| role::LIMITED.contains(&badge.part.as_str()));
+    let holders = limited.map(|badge| format!("{} {}\n", badge.part, badge.number));
+    format!("{}\n{}", client.cluster(), String::from_iter(holders))
+}
+
+/// A task that stores what a journal holds, and removes it.
+struct Delivery {
+    task: tokio::task::JoinHandle<()>,
+    journal: Arc<OnceLock<Journal>>,
+}
+
+impl Delivery {
+    fn start(io: &Io, config: Config, dir: JournalDir) -> Delivery {
+        let journal = Arc::<OnceLock<Journal>>::default();
+        let (io, opened) = (io.clone(), journal.clone());
+        let task = tokio::spawn(async move {
+            let path = dir.path.display();
+            let delivered = async {
+                let journal = Journal::open(&io, &dir.path).await?;
+                let found = opened.get_or_init(|| journal.clone()).stats();
+                let client = Client::with_journal(io, config, journal, false).await?;
+                client.drain_journal().await;
+                client.close().await?;
+                anyhow::Ok(found)
+            };
+            match delivered.await {
+                Ok(found) if found.operations + found.writes == 0 => {}
+                Ok(found) => tracing::warn!(
+                    "stored {} operations and {} writes that an earlier mount had left in {path}",
+                    found.operations,
+                    found.writes
+                ),
+                Err(error) => {
+                    tracing::error!(
+                        "cannot store the journal in {path}: {}",
+                        errors::line(&error)
+                    );
+                    // The lock keeps this process from trying again.
+                    return std::future::pending().await;
+                }
+            }
+            dir.remove_if_empty();
+        });
+        Delivery { task, journal }
+    }
+
+    async fn wait_while_progressing(mut self, io: &Io) {
+        loop {
+            let before = self.journal.get().map(Journal::stats);
+            let is_done = io.timeout(PATIENCE, &mut self.task).await.is_ok();
+            if is_done || self.journal.get().map(Journal::stats) == before {
+                return;
+            }
+        }
+    }
+}
