@@ -3,6 +3,7 @@
 mod execution;
 
 use crate::mounted::Mount;
+use crate::supervised::Supervised;
 use crate::workload::Shared;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use execution::{Execution, Line};
@@ -94,6 +95,8 @@ pub(crate) struct Driver {
 /// A running application. Dropping it kills its processes and its mount.
 pub(crate) struct Running {
     pub driver: Arc<Driver>,
+    /// The mount on which it runs.
+    pub mount: Supervised,
     thread: Option<JoinHandle<ApplicationReport>>,
 }
 
@@ -122,11 +125,16 @@ impl Running {
         let [first, second] = boomfs;
         let start = move || {
             let (mount, own) = (driver.mount(first)?, driver.clone());
+            let supervised = mount.supervised();
             let thread = Some(thread::spawn(move || ApplicationReport {
                 run: own.repeat(mount),
                 verify: own.verify(second),
             }));
-            Ok(Running { driver, thread })
+            Ok(Running {
+                driver,
+                mount: supervised,
+                thread,
+            })
         };
         tokio::task::spawn_blocking(start).await?
     }

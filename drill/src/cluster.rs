@@ -53,6 +53,7 @@ impl Plan {
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command.env("XDG_CONFIG_HOME", &self.config);
+        command.env("XDG_STATE_HOME", &self.config);
         command
     }
 
@@ -68,6 +69,7 @@ impl Plan {
             None => Command::new(binary),
         };
         command.env("XDG_CONFIG_HOME", &self.config);
+        command.env("XDG_STATE_HOME", &self.config);
         Ok(command)
     }
 

@@ -266,6 +266,7 @@ async fn drive(
         target,
         random: Random::new(seed),
         application: load.application(),
+        mounts: load.mounts(),
         faults: Vec::new(),
         done_ns: 0,
     };

@@ -38,7 +38,7 @@ use crate::hosts::Links;
 use anyhow::{Context, Result, bail};
 use boomfs_client::{Client, Config};
 use changes::Consumer;
-use faults::{FAULTS, Fault, PARTIAL_FAULTS};
+use faults::{FAULTS, Fault, MOUNT_FAULTS, PARTIAL_FAULTS};
 use processes::Processes;
 use run::{ADMIN, CLIENTS, DATANODES, PARTITION_DIR, QUOTA_DIR, Run, TOP_DIRS, at};
 use serde::Serialize;
@@ -140,6 +140,7 @@ impl Summary {
 pub fn fault_names() -> Vec<&'static str> {
     FAULTS
         .iter()
+        .chain(MOUNT_FAULTS)
         .chain(PARTIAL_FAULTS)
         .map(|(name, _)| *name)
         .collect()
@@ -170,7 +171,7 @@ pub async fn run_processes(
 /// A read contradicts the model, the cluster does not recover from a fault, or a name in [`Settings::faults`] is unknown.
 pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Task<'a, Summary> {
     Box::pin(async move {
-        let faults = chosen(&settings.faults, testbed.has_hosts())?;
+        let faults = chosen(&settings.faults, testbed)?;
         let consumer = Consumer::default();
         let run = set_up(testbed, settings, &consumer).await;
         let run = run.context("cannot set up the cluster")?;
@@ -217,8 +218,18 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
     })
 }
 
-fn chosen(names: &[String], has_hosts: bool) -> Result<Vec<Fault>> {
-    let possible = [FAULTS, if has_hosts { PARTIAL_FAULTS } else { &[] }].concat();
+fn chosen(names: &[String], testbed: &dyn Testbed) -> Result<Vec<Fault>> {
+    let of_mounts = if testbed.has_supervisors() {
+        MOUNT_FAULTS
+    } else {
+        &[]
+    };
+    let partial = if testbed.has_hosts() {
+        PARTIAL_FAULTS
+    } else {
+        &[]
+    };
+    let possible = [FAULTS, of_mounts, partial].concat();
     if names.is_empty() {
         return Ok(possible);
     }

@@ -56,6 +56,7 @@ pub mod scenario;
 #[doc(hidden)]
 pub mod schedule;
 mod settings;
+mod supervised;
 #[doc(hidden)]
 pub mod target;
 mod tool;
@@ -71,5 +72,6 @@ pub use {
     engines::Engines,
     port::Port,
     process::Process,
+    supervised::Supervised,
     wait::{eventually, within},
 };

@@ -1,6 +1,7 @@
 //! A workload that writes and verifies small directory trees through a FUSE mount.
 
-use crate::Process;
+use crate::process::Process;
+use crate::supervised::Supervised;
 use crate::workload::{OPERATION_TIMEOUT, Shared, pattern};
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -55,6 +56,12 @@ impl Mount {
             place: place.to_owned(),
             is_stopped: false,
         })
+    }
+
+    /// A handle for killing its worker.
+    pub(crate) fn supervised(&self) -> Supervised {
+        let (supervisor, place) = (self.process.pid(), self.place.clone());
+        Supervised { supervisor, place }
     }
 
     /// Kills the mount process, which fails any blocked system calls.

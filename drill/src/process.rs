@@ -158,16 +158,7 @@ impl Process {
 
     /// The ID of the process that does the work: the newest worker of a `boomfs mount`, or else [`Process::pid`].
     pub fn worker_pid(&self) -> u32 {
-        let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.pid));
-        let is_worker = |child: &&str| {
-            let words = std::fs::read(format!("/proc/{child}/cmdline")).unwrap_or_default();
-            words
-                .split(|byte| *byte == 0)
-                .any(|word| word == b"--worker")
-        };
-        let children = children.unwrap_or_default();
-        let worker = children.split_whitespace().rfind(is_worker);
-        worker.and_then(|pid| pid.parse().ok()).unwrap_or(self.pid)
+        crate::supervised::worker_of(self.pid).unwrap_or(self.pid)
     }
 
     /// Sends a signal. SIGSTOP and SIGCONT also reach a mount's worker. After SIGSTOP, it waits for the process to stop.

@@ -411,6 +411,17 @@ impl Report {
                 self.never_recovered
             );
         }
+        let kills = self
+            .faults
+            .iter()
+            .filter(|fault| fault.scenario == Scenario::KillMount);
+        let pauses = Distribution::of(kills.map(|fault| fault.to_ns - fault.from_ns).collect());
+        if pauses.count > 0 {
+            text += &format!(
+                "killed workers: {}; pause of the mount: median {:.0} ms, p99 {:.0} ms, max {:.0} ms\n",
+                pauses.count, pauses.median_ms, pauses.p99_ms, pauses.most_ms
+            );
+        }
         if !self.failovers.is_empty() {
             text += &format!("median phases: {}\n", self.phases());
         }

@@ -57,6 +57,8 @@ pub enum Scenario {
     CutFromDatanodes,
     /// See [`Scenario::about`].
     CutFromClients,
+    /// See [`Scenario::about`].
+    KillMount,
 }
 
 impl Scenario {
@@ -77,6 +79,7 @@ impl Scenario {
         Scenario::ChangeNamenodes,
         Scenario::KillDatanode,
         Scenario::PauseDatanode,
+        Scenario::KillMount,
         Scenario::KillGateway,
         Scenario::PauseGateway,
         Scenario::HangLeaderDisk,
@@ -107,6 +110,7 @@ impl Scenario {
             Scenario::ChangeNamenodes => "change-namenodes",
             Scenario::KillDatanode => "kill-datanode",
             Scenario::PauseDatanode => "pause-datanode",
+            Scenario::KillMount => "kill-mount",
             Scenario::KillGateway => "kill-gateway",
             Scenario::PauseGateway => "pause-gateway",
             Scenario::HangLeaderDisk => "hang-leader-disk",
@@ -156,6 +160,9 @@ impl Scenario {
             }
             Scenario::KillDatanode => "Kill a random DataNode; restart it after 2 s",
             Scenario::PauseDatanode => "Pause a random DataNode (SIGSTOP) for 2 s",
+            Scenario::KillMount => {
+                "Kill the worker of a mount, whose supervisor replaces it (requires FUSE)"
+            }
             Scenario::KillGateway => {
                 "Kill an HDFS gateway, a DataNode and the leader while HDFS clients write; then restart them"
             }
@@ -246,6 +253,7 @@ impl Scenario {
             | Scenario::CutOneWay
             | Scenario::CutFromDatanodes
             | Scenario::CutFromClients
+            | Scenario::KillMount
             | Scenario::Random
             | Scenario::Calm => &[],
         }
@@ -253,7 +261,11 @@ impl Scenario {
 
     /// Whether the scenario is a partial failure, which acts on a host of the testbed and not on a node.
     pub fn needs_testbed(self) -> bool {
-        self.deeds().is_empty() && !matches!(self, Scenario::Random | Scenario::Calm)
+        self.deeds().is_empty()
+            && !matches!(
+                self,
+                Scenario::KillMount | Scenario::Random | Scenario::Calm
+            )
     }
 
     /// Whether the scenario needs HDFS gateways and their clients.

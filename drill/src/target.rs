@@ -172,7 +172,7 @@ impl Target {
     /// Scenarios that `random` draws from.
     pub fn possible(&self) -> Vec<Scenario> {
         let possible = |s: &Scenario| match s {
-            Scenario::Random | Scenario::Calm => false,
+            Scenario::KillMount | Scenario::Random | Scenario::Calm => false,
             // Losing the only DataNode would stop all reads and writes.
             _ if s.hits_datanode() && self.datanodes() == 1 => false,
             _ => self.can(*s).is_ok(),

@@ -336,7 +336,7 @@ async fn drill(
         course,
         clients: args.clients,
         pause: args.pause,
-        mount: args.mount,
+        mount: args.mount || args.run.is_none() && scenarios.contains(&Scenario::KillMount),
         files: args.files,
     };
     if args.scenario == Choice::Everything {

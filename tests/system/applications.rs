@@ -1,9 +1,10 @@
 //! Databases, build tools and a container (`tests/applications`) on the multi-host testbed, while servers are killed
-//! and paused, the mount loses its session, and the processors are overloaded. No call may fail.
+//! and paused, the mounts lose their workers and a session, and the processors are overloaded. No call may fail.
 
 use crate::testbed::{leader, mount, start};
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
+use boomfs_drill::Supervised;
 use boomfs_drill::cluster::Cluster;
 use boomfs_tests::{Numbers, Process, TestEnv, eventually};
 use rustix::process::Signal;
@@ -34,6 +35,8 @@ enum Fault {
     PauseDataNode,
     PauseMount,
     CutMount,
+    /// So many kills of the mounts' workers.
+    KillWorkers(u64),
 }
 
 /// Starts every workload, on its own mounts or on the given one.
@@ -101,8 +104,34 @@ fn await_silence(env: &TestEnv, name: &str) -> Result<()> {
     })
 }
 
-fn inject(cluster: &mut Cluster, mount: &Process, fault: Fault, datanode: usize) -> Result<()> {
-    let leader = eventually(MINUTE, "a leader", || leader(cluster))?;
+fn kill_workers(env: &TestEnv, mounts: &[Process; 3], count: u64) -> Result<()> {
+    let (mut numbers, mut pauses) = (Numbers(count), Vec::new());
+    // Most workloads use the first mount.
+    for at in [0, 1, 0, 2, 0].into_iter().cycle().take(count as usize) {
+        sleep(Duration::from_millis(numbers.below(1_000)));
+        let (supervisor, place) = (mounts[at].pid(), env.path(["a", "b", "c"][at]));
+        pauses.push(Supervised { supervisor, place }.kill_worker()?);
+    }
+    pauses.sort();
+    println!(
+        "{count} kills; median pause {:.0?}, longest {:.0?}",
+        pauses[pauses.len() / 2],
+        pauses[pauses.len() - 1]
+    );
+    Ok(())
+}
+
+fn inject(
+    env: &TestEnv,
+    cluster: &mut Cluster,
+    mounts: &[Process; 3],
+    fault: Fault,
+    datanode: usize,
+) -> Result<()> {
+    let (mount, leader) = (
+        &mounts[0],
+        eventually(MINUTE, "a leader", || leader(cluster))?,
+    );
     let mut set = |on| match fault {
         Fault::KillLeader if on => cluster.kill_namenode(leader),
         Fault::KillLeader => cluster.start_namenode(leader),
@@ -112,11 +141,14 @@ fn inject(cluster: &mut Cluster, mount: &Process, fault: Fault, datanode: usize)
         Fault::PauseDataNode => cluster.pause_datanode(datanode, on),
         Fault::PauseMount => mount.signal(if on { Signal::STOP } else { Signal::CONT }),
         Fault::CutMount => cluster.testbed()?.cut("a", on),
+        Fault::KillWorkers(count) if on => kill_workers(env, mounts, count),
+        Fault::KillWorkers(_) => Ok(()),
     };
     set(true)?;
     sleep(match fault {
         Fault::KillLeader | Fault::KillDataNode | Fault::PauseLeader => SHORT,
         Fault::PauseDataNode | Fault::PauseMount | Fault::CutMount => OUTAGE,
+        Fault::KillWorkers(_) => Duration::ZERO,
     });
     set(false)
 }
@@ -152,13 +184,19 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
                 launched.elapsed()
             );
             let _hogs = (0..hogs).map(hog).collect::<Result<Vec<_>>>()?;
-            inject(&mut cluster, &mounts[0], fault, numbers.below(3) as usize)?;
+            inject(
+                &env,
+                &mut cluster,
+                &mounts,
+                fault,
+                numbers.below(3) as usize,
+            )?;
             await_progress(&mut workloads)?;
         }
         // An election during an outage restarts the session's timeout. A longer outage would make calls time out.
         for _ in 0..3 {
             if !has_reclaimed(&mounts[0]) {
-                inject(&mut cluster, &mounts[0], Fault::CutMount, 0)?;
+                inject(&env, &mut cluster, &mounts, Fault::CutMount, 0)?;
                 await_progress(&mut workloads)?;
             }
         }
@@ -189,15 +227,27 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
     fresh.stop(MINUTE)
 }
 
-/// S45.
+/// S32, S45.
 #[test]
 fn applications_survive_kills_and_an_outage() -> Result<()> {
     require_fuse!();
     run(
-        &[Fault::CutMount, Fault::KillLeader, Fault::KillDataNode],
+        &[
+            Fault::CutMount,
+            Fault::KillLeader,
+            Fault::KillWorkers(10),
+            Fault::KillDataNode,
+        ],
         Duration::ZERO,
         1,
     )
+}
+
+#[test]
+#[ignore = "runs in `.ci/long applications`"]
+fn applications_survive_200_killed_workers() -> Result<()> {
+    require_fuse!();
+    run(&[Fault::KillWorkers(200)], Duration::ZERO, 0)
 }
 
 #[test]
@@ -212,6 +262,7 @@ fn applications_survive_half_an_hour_of_faults() -> Result<()> {
         CutMount,
         PauseLeader,
         PauseDataNode,
+        Fault::KillWorkers(10),
     ];
     run(
         &faults,

@@ -268,3 +268,19 @@ fn a_drill_needs_no_root() -> Result<()> {
     assert!(drill("kill-partition")?.stderr.contains("run it as root"));
     Ok(())
 }
+
+#[test]
+fn a_user_drills_an_application_whose_mount_is_killed() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    // The machine's /dev/fuse may be closed to users, so the namespace has its own.
+    let script = r#"chmod 777 .; cp "$BOOMFS" boomfs; mkdir dev
+        mount -t tmpfs dev dev; mknod -m 666 dev/fuse c 10 229; mount --bind dev/fuse /dev/fuse
+        exec setpriv --reuid nobody --regid nogroup --clear-groups ./boomfs drill kill-mount --rounds 4 \
+            --namenodes 1 --datanodes 1 --clients 1 --data data \
+            --run 'echo $BOOMFS_DRILL_RUN >>log && mkdir d && rmdir d' --verify 'seq $(wc -l <log) | cmp - log'"#;
+    fs::write(env.path("script"), script)?;
+    let output = env.script("unshare --mount sh -eu script")?;
+    assert!(output.ok()?.contains("killed workers: 4;"));
+    Ok(())
+}

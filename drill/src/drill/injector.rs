@@ -7,6 +7,7 @@ use crate::random::Random;
 use crate::report::Fault;
 use crate::scenario::Scenario;
 use crate::schedule::{FaultPlan, ScheduledFault};
+use crate::supervised::Supervised;
 use crate::target::{Action, Target};
 use crate::workload::Shared;
 use anyhow::{Result, bail, ensure};
@@ -40,6 +41,7 @@ pub(super) struct FaultInjector {
     pub target: Target,
     pub random: Random,
     pub application: Option<Arc<Driver>>,
+    pub mounts: Vec<Supervised>,
     pub faults: Vec<Fault>,
     /// When injection of the current fault completed.
     pub done_ns: u64,
@@ -334,6 +336,21 @@ impl FaultInjector {
         ))
     }
 
+    /// The fault lasts until the mount answers again.
+    async fn kill_mount(&mut self) -> Result<String> {
+        let chosen = self
+            .mounts
+            .get(self.draw(self.mounts.len().max(1) as u64) as usize);
+        let Some(mount) = chosen.cloned() else {
+            bail!("this scenario requires --mount or --run");
+        };
+        let pause = tokio::task::spawn_blocking(move || mount.kill_worker()).await??;
+        Ok(format!(
+            "killed the worker of a mount; calls waited for {} ms",
+            pause.as_millis()
+        ))
+    }
+
     async fn pause_gateway(&mut self) -> Result<String> {
         let gateway = self.draw(GATEWAYS as u64) as usize;
         self.target.gateway(gateway, Action::Pause)?;
@@ -449,6 +466,7 @@ impl FaultInjector {
                     .await?;
                 format!("paused DataNode {number} for {PAUSE:?}")
             }
+            Scenario::KillMount => self.kill_mount().await?,
             Scenario::KillGateway => self.kill_gateway().await?,
             Scenario::PauseGateway => self.pause_gateway().await?,
             Scenario::HangLeaderDisk => self.hang_leader_disk().await?,

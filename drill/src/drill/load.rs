@@ -6,6 +6,7 @@ use crate::hdfs;
 use crate::mounted::Mount;
 use crate::report::Loss;
 use crate::settings::Settings;
+use crate::supervised::Supervised;
 use crate::target::Target;
 use crate::workload::{OpMix, Shared, work};
 use anyhow::{Context, Result};
@@ -63,6 +64,12 @@ impl Load {
 
     pub fn application(&self) -> Option<Arc<Driver>> {
         self.application.as_ref().map(|one| one.driver.clone())
+    }
+
+    pub fn mounts(&self) -> Vec<Supervised> {
+        let own = self.mounted.iter().map(|(mount, _)| mount.supervised());
+        own.chain(self.application.iter().map(|one| one.mount.clone()))
+            .collect()
     }
 
     /// Ends the load without waiting for the cluster.

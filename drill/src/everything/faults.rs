@@ -35,6 +35,11 @@ pub const FAULTS: &[Fault] = &[
     ("restart-gateways", |run| Box::pin(gateways::restart(run))),
 ];
 
+/// The faults that need real mounts.
+pub const MOUNT_FAULTS: &[Fault] = &[("kill-mount", |run| {
+    Box::pin(during_work(run, kill_workers(run)))
+})];
+
 /// The faults that need a host for each node.
 pub const PARTIAL_FAULTS: &[Fault] = &[
     ("hang-disk", |run| {
@@ -120,6 +125,18 @@ async fn crash_client(run: &Run<'_>) -> Result<()> {
     };
     try_join(victim, work_without(run, Some(client))).await?;
     work(run).await
+}
+
+async fn kill_workers(run: &Run<'_>) -> Result<()> {
+    for _ in 0..2 * CLIENTS {
+        let client = run.below(CLIENTS);
+        run.testbed
+            .tell(&format!("  kill the worker of client {client}"));
+        let session = run.session(client).context("the client is not mounted")?;
+        session.mount.kill_worker().await?;
+        run.delay(WORK_MS / CLIENTS).await;
+    }
+    Ok(())
 }
 
 async fn pause_server(run: &Run<'_>) -> Result<()> {

@@ -68,6 +68,11 @@ impl Mount for Fuse {
         blocking(move || File::open(path)?.sync_all())
     }
 
+    fn kill_worker(&self) -> Call<'_, ()> {
+        let mount = self.process.supervised();
+        blocking(move || mount.kill_worker().map(drop).map_err(io::Error::other))
+    }
+
     fn crash(&self) {
         self.process.give_up();
     }

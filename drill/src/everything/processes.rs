@@ -289,6 +289,10 @@ impl Testbed for Processes {
         })
     }
 
+    fn has_supervisors(&self) -> bool {
+        true
+    }
+
     fn has_hosts(&self) -> bool {
         self.hosts.is_some()
     }

@@ -71,6 +71,10 @@ pub trait Testbed {
     fn has_hosts(&self) -> bool {
         false
     }
+    /// Whether each mount has a supervisor that replaces its worker.
+    fn has_supervisors(&self) -> bool {
+        false
+    }
     /// Starts a partial failure.
     ///
     /// # Errors
@@ -110,6 +114,10 @@ pub trait Mount {
     fn sync_dir(&self, path: String) -> Call<'_, ()>;
     /// Kills the client. Its calls in progress must have been dropped.
     fn crash(&self);
+    /// Kills the worker, and waits for its successor. Calls in progress continue.
+    fn kill_worker(&self) -> Call<'_, ()> {
+        Box::pin(async { Err(io::Error::other("the mount has no supervisor")) })
+    }
 }
 
 /// A file that is open for writing.
