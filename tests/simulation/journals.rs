@@ -614,3 +614,37 @@ fn writes_that_all_datanodes_have_lost_are_stored_again() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_rename_that_waits_for_an_inherited_append_does_not_hold_it_up() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let cluster = Cluster::start(&world, 3).await?;
+        let config = Config::new(vec![NAMENODE.to_owned()], "user");
+        let start = || Worker::start(world.node("user"), config.clone(), true);
+        let (mut worker, mut id) = (start().await?, 0..);
+        let client = worker.client.clone();
+        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
+        let dir = call(Call::Mkdir(in_root("d"))).await?;
+        let log = call(Call::Create(child(dir, "log"))).await?;
+        call(Call::Create(child(dir, "old"))).await?;
+        call(Call::Append(log, record("a", 0))).await?;
+        client.sync_all().await?;
+        world.partition("nn", "user", true);
+        call(Call::Append(log, record("a", 1))).await?;
+        call(Call::Mkdir(child(dir, "sub"))).await?;
+        call(Call::Rename(child(dir, "old"), child(dir, "new"))).await?;
+        world.crash_with("user", Unsynced::Kept);
+        world.reset("nn", "user");
+        world.partition("nn", "user", false);
+        let (mut next, fate) = (start().await?, world.node("fate"));
+        ensure!(
+            fate.timeout(Duration::from_secs(5), next.drain())
+                .await
+                .is_ok()
+        );
+        let found = read_all(&cluster.client("look").await?).await?;
+        ensure!(found.keys().eq(["/d/log", "/d/new"]) && found["/d/log"].len() == 2 * RECORD);
+        Ok(())
+    })
+}

@@ -41,9 +41,12 @@ impl Blocks {
         if found.size < file.attr.size {
             // The NameNode shortens a file whose end is lost. Any other truncation sets the time.
             let (at, follow) = (at_inode(ino), false);
+            // Queued operations may be waiting for the caller.
+            let (op, deadline) = (ReadOp::Lookup { at, follow }, self.meta.deadline());
             let attr = self
                 .meta
-                .read(&Caller::CHECKED, ReadOp::Lookup { at, follow })
+                .session
+                .ask(&Caller::CHECKED, &op, deadline)
                 .await?;
             if matches!(attr, Answer::Attr(attr) if attr.mtime_ns == file.attr.mtime_ns) {
                 return Ok(Fate::Lost);

@@ -7,6 +7,7 @@ use crate::journal::call::KernelCall;
 use crate::journal::layer::Journal;
 use crate::limits;
 use crate::metadata::cache::Cache;
+use crate::metadata::closes::precedes_data;
 use crate::metadata::local_ops::Local;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::hooks::Command;
@@ -341,8 +342,10 @@ impl Metadata {
                     if *caller == Caller::CHECKED && delegations.wants_entries(ino, now_ns));
                 (delegations.dependency(caller, &op), loads)
             };
-            if before > 0 {
-                Box::pin(self.wait_for_ticket(before, deadline)).await?;
+            match op {
+                _ if before == 0 => {}
+                ReadOp::Locate { ino, .. } => Box::pin(self.wait_for_blocks(ino, deadline)).await?,
+                _ => Box::pin(self.wait_for_ticket(before, deadline)).await?,
             }
             let answer = match op {
                 ReadOp::ReadDir { ino, after, limit }
@@ -383,6 +386,33 @@ impl Metadata {
                 }
                 answer => return answer,
             }
+        }
+    }
+
+    /// Waits only for the commands that change a file's blocks. Others may be behind a rename that waits for this file's
+    /// data, whose writer may be asking.
+    async fn wait_for_blocks(&self, ino: Ino, deadline: Deadline) -> Result<(), Error> {
+        let committed = Arc::clone(&self.state().hooks.committed);
+        let changes_blocks =
+            |command: &Command<_>| command.at_ns.is_some() && precedes_data(&command.op, ino);
+        loop {
+            let replied = committed.notified();
+            let is_waiting = {
+                let state = self.state();
+                state.sent.values().chain(&state.queue).any(changes_blocks)
+            };
+            if !is_waiting {
+                return Ok(());
+            }
+            self.session.send_now();
+            let timed_out = || {
+                self.session
+                    .timed_out(Subject::ino("locate blocks", ino), deadline)
+            };
+            self.session
+                .within(deadline, replied)
+                .await
+                .ok_or_else(timed_out)?;
         }
     }
 
