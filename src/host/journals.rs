@@ -218,6 +218,10 @@ impl Delivery {
                 }
             }
             dir.remove_if_empty();
+            if dir.path.exists() {
+                // It holds conflicts. The lock keeps this process from delivering it again.
+                std::mem::forget(dir);
+            }
         });
         Delivery { task, journal }
     }
