@@ -40,6 +40,7 @@ mod inode_update;
 mod inodes;
 mod kernel_permissions;
 mod kernel_size;
+mod lineages;
 mod lock_grants;
 mod lookup_errors;
 mod mapped_pages;

@@ -16,7 +16,7 @@ mod permissions;
 mod read;
 mod revalidate;
 mod set_id;
-pub(crate) mod under_locks;
+mod under_locks;
 mod writeback;
 mod xattrs;
 
