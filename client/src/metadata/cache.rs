@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 
 /// The result that was reported for a command before it was committed.
 pub struct Prediction {
-    /// `None` if no caller has seen a result.
+    /// `None` if no caller of this process has seen a result.
     pub answer: Option<Answer>,
     pub ticket: u64,
     /// The inodes that the command changes.
@@ -125,6 +125,10 @@ impl Hooks for Cache {
                 files.pop_first();
             }
             let mut command = self.acknowledged(operation, Some(id));
+            // Commits may have overtaken it, which changes its result.
+            if let Some(prediction) = &mut command.tag.prediction {
+                prediction.answer = None;
+            }
             // The cache does not have the directory, and the session is about to return its delegations.
             if let Op::Mkdir { lend, .. } = &mut command.op {
                 *lend = false;
@@ -246,6 +250,10 @@ impl Hooks for Cache {
                         self.leases.returned(*ino, reply.seq, reply.acked);
                     }
                     self.delegations.allocated(attr);
+                    // The commit of an earlier process has no writer that would end the close.
+                    if self.closes.last_of(*ino).is_some() && !self.journal.has_writes(*ino) {
+                        self.closes.end(*ino, u64::MAX);
+                    }
                     self.closes.committed(*ino);
                 }
                 Op::Mkdir { at, lend: true, .. } if !is_declined => {

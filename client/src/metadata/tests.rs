@@ -1,17 +1,19 @@
 //! The session's state machine together with the metadata cache.
 
+use crate::journal::layer::{Journal, NewWrite};
+use crate::journal::record::{Change, Operation, Precondition};
 use crate::limits;
 use crate::metadata::cache::{Cache, Tag};
 use crate::metadata::local_ops::Local;
 use crate::retry::nanos;
-use crate::session::hooks::{Command, Outcome};
+use crate::session::hooks::{Command, Hooks, Outcome, Reply};
 use crate::session::state::Effect;
 use boomfs_wire::frame::read_message;
 use boomfs_wire::{
     Answer, At, Attr, BlockId, Caller, DelegatedPage, Entry, FromNameNode, Generation, Ino, Kind,
     LocatedBlock, Op, SessionId, SetTime, ToNameNode, errno,
 };
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -436,4 +438,55 @@ fn a_loaded_directory_is_listed_locally_while_its_entries_are_certain() {
     let (mut state, at) = (loaded(&both), named(70, "f"));
     apply(&mut state, &Op::Unlink { at }, 0);
     assert_eq!(modes(&state, 0), None);
+}
+
+/// The reply can arrive before the file has a writer again.
+#[test]
+fn an_inherited_commit_releases_the_barrier_that_waits_for_its_file() {
+    let (journal, caller, file) = (Journal::default(), Caller::CHECKED, attr(7, Kind::File));
+    journal.enable();
+    let (write, _) = journal.record_write(&NewWrite {
+        caller: &caller,
+        attr: &file,
+        offset: 0,
+        is_append: false,
+        data: b"x",
+        at_ns: 0,
+    });
+    let op = Op::Commit {
+        ino: file.ino,
+        size: 1,
+        blocks: Vec::new(),
+        mtime: None,
+        release: true,
+    };
+    let (mut commit, answer) = (Command::new(&caller, op, None), Answer::Attr(file));
+    commit.mark.stores = Some(write);
+    journal.record(Change::Sent(1, commit.to_record()));
+    let (ino, at) = (Ino(7), named(2, "link"));
+    journal.record(Change::Completed {
+        operation: Box::new(Operation {
+            caller,
+            op: Op::Link { ino, at },
+            at_ns: 0,
+            answer: answer.clone(),
+            changes: Vec::new(),
+            precondition: Precondition::default(),
+        }),
+        replaces: None,
+        call: None,
+    });
+
+    let (mut cache, mut queue) = (Cache::default(), VecDeque::new());
+    cache.started(&journal, &mut BTreeMap::new(), &mut queue);
+    assert!(cache.is_held(&queue[0]));
+    journal.record(Change::Answered(1, Some(answer.clone())));
+    let reply = Reply {
+        result: Ok(answer),
+        seq: 1,
+        acked: 1,
+        mono_ns: 0,
+    };
+    cache.replied(&commit, reply).unwrap();
+    assert!(!cache.is_held(&queue[0]));
 }

@@ -374,7 +374,7 @@ impl<H: Hooks> Session<H> {
                 if state.connection != number {
                     return End::Stopped;
                 }
-                if state.is_window_full() {
+                if state.is_blocked() {
                     self.work.notify_one();
                 }
                 let effect = state.receive(message, self.io.mono_ns());

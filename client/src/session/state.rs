@@ -84,8 +84,8 @@ pub struct State<H: Hooks> {
     /// Commands that were queued without a permit. As many freed permits are not returned.
     pub(super) overdrawn: usize,
     next_req: u64,
-    /// Requests for impaired nodes. Like renewals, they depend on time and are not part of [`Traffic`].
-    health_requests: u64,
+    /// Requests for impaired nodes and free space. Like renewals, they depend on time and are not part of [`Traffic`].
+    periodic_requests: u64,
     reads: BTreeMap<u64, PendingRead>,
     unsent_reads: VecDeque<u64>,
 }
@@ -183,9 +183,9 @@ impl<H: Hooks> State<H> {
         reply: oneshot::Sender<Outcome>,
     ) -> Result<u64, FrameError> {
         let req = self.next_req;
-        let is_health = op == ReadOp::Impairments;
+        let is_periodic = matches!(op, ReadOp::Impairments | ReadOp::StatFs);
         let frame = encode_message(&ToNameNode::Read { req, caller, op }, 0)?;
-        self.health_requests += u64::from(is_health);
+        self.periodic_requests += u64::from(is_periodic);
         self.next_req += 1;
         self.reads.insert(req, PendingRead { frame, reply });
         self.unsent_reads.push_back(req);
@@ -215,7 +215,7 @@ impl<H: Hooks> State<H> {
 
     pub fn traffic(&self) -> Traffic {
         Traffic {
-            questions: self.next_req - 1 - self.health_requests,
+            questions: self.next_req - 1 - self.periodic_requests,
             commands: self.commands,
             undecided: (self.queue.len() + self.sent.len()) as u64,
             ..Traffic::default()
@@ -230,8 +230,14 @@ impl<H: Hooks> State<H> {
     }
 
     /// Whether the NameNode could not keep the reply to another command.
-    pub(super) fn is_window_full(&self) -> bool {
+    fn is_window_full(&self) -> bool {
         self.next_seq - 1 - self.acked >= limits::COMMANDS_IN_FLIGHT as u64
+    }
+
+    /// Whether no command can be sent, for a reason that a reply may remove.
+    pub(super) fn is_blocked(&self) -> bool {
+        let is_held = |next| self.hooks.is_held(next);
+        self.is_window_full() || self.queue.front().is_some_and(is_held)
     }
 
     /// The remaining batching delay of the queue.
@@ -292,7 +298,7 @@ impl<H: Hooks> State<H> {
     }
 
     fn pop_sendable(&mut self) -> Option<Command<H::Tag>> {
-        if self.is_window_full() || self.hooks.is_held(self.queue.front()?) {
+        if self.is_blocked() {
             return None;
         }
         self.queue.pop_front()
