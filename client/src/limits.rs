@@ -148,9 +148,9 @@ pub const STREAM_DEADLINE: Duration = Duration::from_secs(600);
 pub const UNLOCK_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a delegation recall waits for background closes, and then for the NameNode.
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long a successful free-space check for background closes remains valid.
+/// How long a report of the cluster's free space is used.
 pub const FREE_SPACE_TTL: Duration = Duration::from_secs(1);
-/// Timeout of that check.
+/// How long a call waits for a new one.
 pub const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(200);
 /// After a background close finds no space, closes are synchronous for this long, so that applications see the errors.
 pub const CLOSING_PAUSE: Duration = Duration::from_secs(10);

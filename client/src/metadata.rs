@@ -12,6 +12,7 @@ mod directory;
 mod existing;
 mod first_blocks;
 mod flushes;
+mod free_space;
 pub mod layer;
 mod leases;
 mod listing;

@@ -21,6 +21,8 @@ const OWNER: &str = "owner";
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The interval at which a running mount looks for journals.
 const RESCAN: Duration = Duration::from_secs(5);
+/// The pause before another attempt to deliver a journal.
+const RETRY: Duration = Duration::from_secs(60);
 /// FUSE, NFS, CIFS, SMB2 and CephFS. These may hang with the network, or be shared with other machines.
 const REMOTE: [u32; 5] = [0x6573_5546, 0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
 
@@ -46,35 +48,46 @@ fn is_usable(root: &Path) -> bool {
         })
 }
 
+/// Makes a directory for journals, unless this user or root has done so.
+fn create_root(root: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).recursive(true).create(root)?;
+    let uid = rustix::process::geteuid().as_raw();
+    if ![0, uid].contains(&fs::symlink_metadata(root)?.uid()) {
+        return Err(io::Error::other("it belongs to another user"));
+    }
+    Ok(())
+}
+
+/// Opens a journal, with a place in memory for the times at which its disk cannot be written.
+async fn open(io: &Io, path: &Path) -> Result<Journal, boomfs_client::Error> {
+    let uid = rustix::process::geteuid().as_raw();
+    let spare = PathBuf::from(format!("/dev/shm/boomfs-journals-{uid}"));
+    Journal::open(io, path, create_root(&spare).ok().and(Some(&spare))).await
+}
+
+/// Makes a journal's directory if it is missing, and takes a shared lock.
+fn share(path: &Path) -> io::Result<File> {
+    create_root(path.parent().unwrap_or(path))?;
+    DirBuilder::new().mode(0o700).recursive(true).create(path)?;
+    let directory = File::open(path)?;
+    directory.lock_shared()?;
+    Ok(directory)
+}
+
 /// The directory of one mount's journal, locked.
 pub struct JournalDir {
     path: PathBuf,
-    /// `None` if the directory could not be made. Calls then wait for the cluster.
-    _lock: Option<File>,
+    /// Empty for as long as the directory cannot be made. Calls then wait for the cluster.
+    _lock: Arc<OnceLock<File>>,
 }
 
 impl JournalDir {
     /// Makes a new directory under `root`.
     pub fn create(root: &Path, mount: &Path) -> anyhow::Result<JournalDir> {
         let path = std::path::absolute(root)?.join(format!("{:016x}", Io::real().random_u64()));
-        let create = || {
-            if path.starts_with(mount) {
-                return Err(io::Error::other("it is below the mount point"));
-            }
-            DirBuilder::new().mode(0o700).recursive(true).create(root)?;
-            let uid = rustix::process::geteuid().as_raw();
-            if ![0, uid].contains(&fs::symlink_metadata(root)?.uid()) {
-                return Err(io::Error::other("it belongs to another user"));
-            }
-            DirBuilder::new().mode(0o700).create(&path)
-        };
-        let is_unwritable = |why: &io::Error| {
-            use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-            matches!(why.kind(), QuotaExceeded | ReadOnlyFilesystem | StorageFull)
-        };
-        let joined = match create() {
-            Err(why) if !is_unwritable(&why) => Err(why),
-            _ => JournalDir::join(&path),
+        let joined = match path.starts_with(mount) {
+            true => Err(io::Error::other("it is below the mount point")),
+            false => JournalDir::join(&path),
         };
         joined.with_context(|| {
             let root = root.display();
@@ -82,29 +95,38 @@ impl JournalDir {
         })
     }
 
-    /// Shares the directory of a running mount.
+    /// Shares the directory of a running mount. On a full or read-only disk, it is made once that is possible.
     pub fn join(path: &Path) -> io::Result<JournalDir> {
-        let _lock = match File::open(path) {
-            Err(why) if why.kind() == ErrorKind::NotFound => None,
-            opened => Some(opened?),
-        };
-        _lock.iter().try_for_each(File::lock_shared)?;
-        let path = path.to_owned();
+        use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+        let (path, _lock) = (path.to_owned(), Arc::<OnceLock<File>>::default());
+        match share(&path) {
+            Ok(directory) => drop(_lock.set(directory)),
+            Err(why) if matches!(why.kind(), QuotaExceeded | ReadOnlyFilesystem | StorageFull) => {
+                let (path, lock) = (path.clone(), Arc::downgrade(&_lock));
+                std::thread::Builder::new().spawn(move || {
+                    while let Some(lock) = lock.upgrade().filter(|lock| lock.get().is_none()) {
+                        drop(share(&path).map(move |directory| lock.set(directory)));
+                        std::thread::sleep(Duration::from_secs(1));
+                    }
+                })?;
+            }
+            Err(why) => return Err(why),
+        }
         Ok(JournalDir { path, _lock })
     }
 
     /// Takes a directory that no process uses, if it has this owner.
     fn adopt(path: PathBuf, owner: &str) -> Option<JournalDir> {
-        let _lock = File::open(&path).ok()?;
-        let is_own = _lock.metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
+        let directory = File::open(&path).ok()?;
+        let is_own = directory.metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
         let is_ours = || match fs::read_to_string(path.join(OWNER)) {
             Ok(found) => found == owner,
             // The disk was full. The journal itself names its cluster.
             Err(_) => fs::read_dir(&path).is_ok_and(|mut files| files.next().is_some()),
         };
         // Another process may have delivered it before the lock was taken.
-        let is_free = is_own && is_ours() && _lock.try_lock().is_ok() && is_ours();
-        let _lock = Some(_lock);
+        let is_free = is_own && is_ours() && directory.try_lock().is_ok() && is_ours();
+        let _lock = Arc::new(directory.into());
         is_free.then_some(JournalDir { path, _lock })
     }
 
@@ -115,7 +137,7 @@ impl JournalDir {
 
     /// Connects the mount's client, which continues where an earlier process of this mount has stopped.
     pub async fn connect(&self, io: &Io, config: Config) -> Result<Client, boomfs_client::Error> {
-        let journal = Journal::open(io, &self.path).await?;
+        let journal = open(io, &self.path).await?;
         let client = Client::with_journal(io.clone(), config, journal, true).await?;
         let path = self.path.join(OWNER);
         if !path.exists()
@@ -149,18 +171,20 @@ impl JournalDir {
         let root = self.path.with_file_name("");
         let (io, owner) = (client.io().0.clone(), owner(client));
         let namenodes = client.namenodes_source();
-        let start_all = move |io: &Io| {
+        let start_all = Arc::new(move |io: &Io| {
             let entries = fs::read_dir(&root).into_iter().flatten().flatten();
             let found = entries.filter_map(|entry| JournalDir::adopt(entry.path(), &owner));
             let mut config = config.clone();
             config.namenodes.extend(namenodes());
             Vec::from_iter(found.map(|dir| Delivery::start(io, config.clone(), dir)))
-        };
+        });
         let (present, for_later) = (start_all(&io), io.clone());
         tokio::spawn(async move {
             loop {
                 for_later.sleep(RESCAN).await;
-                start_all(&for_later);
+                // A failing disk must not hold up a thread that serves calls.
+                let (io, start_all) = (for_later.clone(), start_all.clone());
+                let _ = tokio::task::spawn_blocking(move || start_all(&io)).await;
             }
         });
         async move {
@@ -194,9 +218,9 @@ impl Delivery {
         let task = tokio::spawn(async move {
             let path = dir.path.display();
             let delivered = async {
-                let journal = Journal::open(&io, &dir.path).await?;
+                let journal = open(&io, &dir.path).await?;
                 let found = opened.get_or_init(|| journal.clone()).stats();
-                let client = Client::with_journal(io, config, journal, false).await?;
+                let client = Client::with_journal(io.clone(), config, journal, false).await?;
                 client.drain_journal().await;
                 client.close().await?;
                 anyhow::Ok(found)
@@ -210,11 +234,11 @@ impl Delivery {
                 ),
                 Err(error) => {
                     tracing::error!(
-                        "cannot store the journal in {path}: {}",
+                        "cannot store the journal in {path}: {}; trying again in a minute",
                         errors::line(&error)
                     );
-                    // The lock keeps this process from trying again.
-                    return std::future::pending().await;
+                    // The lock keeps it from being found until then.
+                    return io.sleep(RETRY).await;
                 }
             }
             dir.remove_if_empty();

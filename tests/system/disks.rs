@@ -43,19 +43,21 @@ fn has(path: &Path, mib: usize) -> Result<()> {
     Ok(())
 }
 
-/// Writes until the disk is full. ENOSPC must arrive well before the call's timeout.
+/// Writes until the disk is full. ENOSPC must arrive well before the call's timeout, and all earlier writes must fit.
 fn fill(path: &Path) -> Result<()> {
     let mut file = File::create(path)?;
     let piece = vec![7; MIB];
+    let mut written = 0;
     loop {
         let started = Instant::now();
-        let written = file.write_all(&piece).and_then(|()| file.sync_all());
-        if let Err(why) = written {
+        if let Err(why) = file.write(&piece).map(|length| written += length as u64) {
             ensure!(
                 why.raw_os_error() == Some(Errno::NOSPC.raw_os_error()),
                 "{why}"
             );
             ensure!(started.elapsed() < Duration::from_secs(25));
+            file.sync_all()?;
+            assert_eq!(std::fs::read(path)?.len() as u64, written);
             return Ok(());
         }
     }

@@ -77,9 +77,21 @@ fn up_stores_its_journal_after_a_kill() -> Result<()> {
 #[test]
 fn each_call_takes_effect_once_while_workers_are_killed() -> Result<()> {
     require_fuse!();
+    kill_workers_during_calls(64)
+}
+
+#[test]
+fn a_killed_worker_is_replaced_while_the_journal_disk_fills() -> Result<()> {
+    require_fuse!();
+    kill_workers_during_calls(0)
+}
+
+/// The journal's disk has 64 KiB free, and so many MiB more.
+fn kill_workers_during_calls(mib: u64) -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1"])?;
-    let mut process = mount(&env, "other", &[])?;
+    fs::write(env.disk("disk", mib + 1)?.join("filler"), [0; 960 << 10])?;
+    let mut process = mount(&env, "other", &["-o", "journal=disk"])?;
     let (supervisor, place) = (process.pid(), env.path("other"));
     // Only the second directory is delegated.
     sh(&env, "mkdir mnt/old other/new")?;
@@ -131,6 +143,8 @@ fn each_call_takes_effect_once_while_workers_are_killed() -> Result<()> {
         up.sh("ls . new old")?,
         ".:\nnew\nold\n\nnew:\nlog\n\nold:\nlog\n"
     );
+    let has_failed = |line: &String| line.contains("cannot write the journal");
+    assert_eq!(process.stderr().iter().any(has_failed), mib == 0);
     process.stop(MINUTE)?;
     up.stop()
 }
@@ -157,6 +171,43 @@ fn a_full_journal_disk_loses_nothing() -> Result<()> {
     drop(log);
     sh(&env, "diff -r -x log source mnt/copy")?;
     assert_eq!(fs::read(up.mount.join("copy/log"))?, [b'x'; 100_000]);
+
+    // The next mount also removes the segments in memory.
+    let id = sh(&env, "rm small/filler; ls small")?;
+    let spare = format!("find /dev/shm -name '{}-*' 2>/dev/null || true", id.trim());
+    ensure!(!sh(&env, &spare)?.is_empty());
+    mount(&env, "next", &["-o", "journal=small"])?.stop(MINUTE)?;
+    assert_eq!(sh(&env, &format!("{spare}; ls small"))?, "");
+    up.stop()
+}
+
+#[test]
+fn a_journal_starts_once_its_disk_becomes_writable() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    env.disk("disk", 8)?;
+    sh(&env, "mount -o remount,ro disk")?;
+    let mut process = mount(&env, "other", &["-o", "journal=disk"])?;
+    let (supervisor, place) = (process.pid(), env.path("other"));
+    let has_failed = || {
+        anyhow::Ok(
+            boomfs_fuse_mount::stats(&env.path("other"))?
+                .journal
+                .has_failed,
+        )
+    };
+    let mut log = File::create(place.join("log"))?;
+    log.write_all(b"before ")?;
+    Supervised { supervisor, place }.kill_worker()?;
+    log.write_all(b"after")?;
+    drop(log);
+    ensure!(has_failed()?);
+    sh(&env, "mount -o remount,rw disk")?;
+    eventually(MINUTE, "a journal", || Ok(ensure!(!has_failed()?)))?;
+    assert_eq!(up.sh("cat log")?, "before after");
+    process.stop(MINUTE)?;
+    assert_eq!(sh(&env, "ls disk")?, "");
     up.stop()
 }
 
@@ -228,6 +279,37 @@ fn a_lost_lock_stops_only_the_processes_that_it_covers() -> Result<()> {
     sh(&env, "echo unrelated >other/log; echo >go")?;
     ensure!(!holder.wait(MINUTE)?.success());
     assert_eq!(up.sh("cat counter log")?, "2\nunrelated\n");
+    process.stop(MINUTE)?;
+    up.stop()
+}
+
+#[test]
+fn writes_under_one_of_many_locks_are_a_conflict_if_it_is_lost() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let mut process = mount(&env, "other", &[])?;
+    up.sh("echo 0 >counter; touch $(seq 40)")?;
+    let script = "mkfifo go; exec python3 -uc \"
+import fcntl, os
+for name in range(1, 41): fcntl.flock(os.open(f'other/{name}', os.O_RDONLY), fcntl.LOCK_EX)
+counter = os.open('other/counter', os.O_WRONLY)
+for _ in range(2): os.pwrite(counter, b'1', 0)
+print('ready'); open('go').read()
+try: os.mkdir('other/new')
+except OSError as error: print(error.errno)\"";
+    let mut holder = Process::start("holder", &mut env.shell(script))?;
+    holder.ready(MINUTE)?;
+    process.signal(Signal::STOP)?;
+    up.sh("flock 40 true")?;
+    process.signal(Signal::CONT)?;
+    sh(&env, "echo >go")?;
+    holder.wait(MINUTE)?;
+    assert_eq!(holder.stdout(), ["ready", "5"]);
+    eventually(MINUTE, "the list", || {
+        up.sh("grep 'under a lock' lost+found/*/operations.txt")
+    })?;
+    assert_eq!(up.sh("cat counter")?, "0\n");
     process.stop(MINUTE)?;
     up.stop()
 }

@@ -30,8 +30,6 @@ struct Progress {
     pause_until_ns: u64,
     /// They also are during a flush for another client.
     flushes: usize,
-    /// The last free-space check is valid until this monotonic time.
-    has_space_until_ns: u64,
 }
 
 enum CloseStart {
@@ -140,7 +138,7 @@ impl BackgroundCloses {
             let (_, writer) = table.writer(ino)?;
             let qualifies =
                 writer.may_close_in_background() && self.meta.cached_attr(ino).is_some();
-            if !qualifies || !self.has_space().await {
+            if !qualifies || self.meta.has_ample_space(0).await != Some(true) {
                 return None;
             }
             // Closes that hold back renames complete one after another, so fewer of them may be waiting.
@@ -168,31 +166,6 @@ impl BackgroundCloses {
                 }
             }
         }
-    }
-
-    /// Whether the DataNodes have space for the maximum number of background closes.
-    async fn has_space(&self) -> bool {
-        let now_ns = self.meta.io.mono_ns();
-        if now_ns < self.state.lock().has_space_until_ns {
-            return true;
-        }
-        let caller = Caller::CHECKED;
-        let statfs = self.meta.statfs(&caller);
-        let Ok(Ok(space)) = self
-            .meta
-            .io
-            .timeout(limits::FREE_SPACE_TIMEOUT, statfs)
-            .await
-        else {
-            return false;
-        };
-        // A DataNode accepts a new block only if it has space for a full one.
-        let needed = limits::CLOSING_TOTAL.saturating_add(space.block_size.saturating_mul(2));
-        let has_space = space.free / u64::from(space.replication.max(1)) >= needed;
-        if has_space {
-            self.state.lock().has_space_until_ns = now_ns + nanos(limits::FREE_SPACE_TTL);
-        }
-        has_space
     }
 
     /// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the

@@ -18,6 +18,9 @@ tokio::task_local! {
 }
 
 impl KernelCall {
+    /// Stands for all locks of a caller that holds too many to list. No directory can be locked.
+    pub const ANY_LOCK: Ino = Ino::ROOT;
+
     pub(crate) fn current() -> Option<KernelCall> {
         CALL.try_with(Clone::clone).ok()
     }

@@ -1,5 +1,6 @@
 //! The state that the records describe. The same code maintains it and rebuilds it after a crash. No I/O.
 
+use crate::journal::call::KernelCall;
 use crate::journal::record::{
     Change, Identity, Lock, OpenHandle, Operation, Position, Record, Sent, Write,
 };
@@ -147,6 +148,11 @@ impl LeasedFile {
 
     pub fn has_writes(&self) -> bool {
         !self.extents.is_empty()
+    }
+
+    /// Whether the writes may have been made under a lock on this file.
+    pub fn is_under(&self, lock: Ino) -> bool {
+        self.locks.contains(&lock) || self.locks.contains(&KernelCall::ANY_LOCK)
     }
 
     pub fn offset_of(&self, extent: &Extent) -> u64 {
@@ -452,7 +458,7 @@ impl Contents {
             .partitions
             .values_mut()
             .flat_map(|one| one.files.values_mut());
-        for file in files.filter(|file| !file.locks.is_disjoint(&lost)) {
+        for file in files.filter(|file| lost.iter().any(|lock| file.is_under(*lock))) {
             file.suspect(Doubt::LockLost);
         }
     }
@@ -542,9 +548,11 @@ impl Contents {
                     return;
                 };
                 (file.last, file.wrote_ns, file.keeps_mtime) = (position, write.at_ns, false);
+                // A successor would have the call without its data.
+                let call = write.call.filter(|_| data.is_none());
                 file.add(&write, position, data, usage);
                 let offset = write.offset.saturating_add(file.shift).cast_unsigned();
-                self.appends.extend(write.call.map(|call| (call, offset)));
+                self.appends.extend(call.map(|call| (call, offset)));
                 file.locks.extend(write.locks);
                 backlog.keep_one_shift(write.ino, usage);
             }

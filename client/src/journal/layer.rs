@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::journal::call::KernelCall;
 use crate::journal::contents::{Backlog, Contents, LeasedFile};
 use crate::journal::record::{Change, OpenHandle, Position, Record, Write};
-use crate::journal::segments::{Directory, Segments};
+use crate::journal::segments::{Directory, Medium, Segments};
 use crate::limits;
 use crate::sync::Mutex;
 use boomfs_io::Io;
@@ -41,7 +41,7 @@ struct Shared {
 struct State {
     contents: Contents,
     segments: Segments,
-    /// The last write to the files has failed.
+    /// The last write to the disk has failed.
     has_failed: bool,
     conflicts: u64,
     /// The space on the disk that is free or in the journal, if it is known.
@@ -75,21 +75,36 @@ pub struct NewWrite<'a> {
 }
 
 impl State {
+    /// After an error, continues with a spare segment.
     fn check(&mut self, result: std::io::Result<()>) {
         let Some(directory) = &self.segments.directory else {
             return;
         };
-        let path = directory.path.display();
-        match (result, self.has_failed) {
+        let (path, is_on_disk) = (directory.path.display(), self.segments.is_on_disk());
+        match (&result, self.has_failed) {
             (Err(error), false) => tracing::warn!(
                 "cannot write the journal in {path}: {error}; calls wait for the cluster until it can be written again"
             ),
-            (Ok(()), true) if self.segments.is_writable() => {
+            (Ok(()), true) if is_on_disk => {
                 tracing::warn!("the journal in {path} can be written again")
             }
             _ => {}
         }
-        self.has_failed = !self.segments.is_writable();
+        self.has_failed = !is_on_disk;
+        if result.is_err()
+            && let Err(error) = self.segments.start(&self.contents, Medium::Memory)
+        {
+            tracing::debug!("cannot start a spare segment of the journal: {error}");
+        }
+    }
+
+    /// Writes a record with its data. Returns the position of the data, and whether a segment has it.
+    fn write_with(&mut self, record: &Record, data: &[u8]) -> (Position, bool) {
+        let (_, position) = self.segments.push(record);
+        let written = self.segments.write(data);
+        let is_written = self.segments.is_writable();
+        self.check(written);
+        (position, is_written)
     }
 
     fn push(&mut self, record: Record) -> Position {
@@ -99,7 +114,7 @@ impl State {
     }
 
     fn start_segment(&mut self) {
-        let started = self.segments.start(&self.contents);
+        let started = self.segments.start(&self.contents, Medium::Disk);
         self.check(started);
     }
 
@@ -131,14 +146,16 @@ impl State {
 
 impl Journal {
     /// Opens the journal in a directory, with what an earlier process has left there. The caller must keep other processes
-    /// from using the directory. If it cannot be written, calls wait for the cluster instead.
+    /// from using the directory. While it cannot be written, calls wait for the cluster, and the records that a successor
+    /// needs go to `spare`, a private directory in memory that several journals can share.
     ///
     /// # Errors
     /// EIO if existing files cannot be read, or are of a later release.
-    pub async fn open(io: &Io, path: &Path) -> Result<Journal, Error> {
+    pub async fn open(io: &Io, path: &Path, spare: Option<&Path>) -> Result<Journal, Error> {
         let directory = Directory {
             io: io.clone(),
             path: path.to_owned(),
+            spare: spare.map(Path::to_owned),
         };
         let loaded = Segments::load(directory).await;
         let what = || format!("read the journal in {}", path.display());
@@ -207,7 +224,7 @@ impl Journal {
     pub(crate) fn has_writes_under(&self, lock: Ino) -> bool {
         let partitions = &self.shared.state.lock().contents.partitions;
         let mut files = partitions.values().flat_map(|one| one.files.values());
-        files.any(|file| file.locks.contains(&lock))
+        files.any(|file| file.is_under(lock))
     }
 
     /// Applies a change, which is written with the next one that cannot wait.
@@ -273,14 +290,29 @@ impl Journal {
             call: call.as_ref().filter(|_| new.is_append).map(|call| call.id),
             locks: call.map(|call| call.locks).unwrap_or_default(),
         }));
-        let (_, position) = state.segments.push(&write);
-        let written = state.segments.write(new.data);
-        state.check(written);
-        let in_memory = (!state.segments.is_writable()).then(|| Bytes::copy_from_slice(new.data));
+        let (mut position, mut is_written) = state.write_with(&write, new.data);
+        if !is_written && state.segments.is_writable() {
+            (position, is_written) = state.write_with(&write, new.data);
+        }
+        let in_memory = (!is_written).then(|| Bytes::copy_from_slice(new.data));
         let is_safe = !state.has_failed;
         state.contents.apply(write, position, in_memory);
         state.flush();
         (position, is_safe)
+    }
+
+    /// Takes back the current call's write, if that is the only one of its file that is not stored.
+    pub(crate) fn withdraw(&self, ino: Ino, position: Position) -> bool {
+        let is_alone = self.read(|saved| {
+            let writes = saved.files.get(&ino).into_iter();
+            let positions = writes.flat_map(|file| &file.extents);
+            positions.map(|one| one.position).eq([position])
+        });
+        if is_alone {
+            KernelCall::current().inspect(|call| self.replied(call.id));
+            self.record(Change::Stored(ino, position));
+        }
+        is_alone
     }
 
     /// The offsets and data of a file's writes, oldest first.

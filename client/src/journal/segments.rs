@@ -17,29 +17,63 @@ const RECORD: u16 = 0x401;
 const VERSION: u16 = 1;
 const SUFFIX: &str = ".journal";
 
+/// Where a segment is. The value is the lowest bit of its number.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Medium {
+    Disk = 0,
+    /// The spare directory, while the disk cannot be written.
+    Memory = 1,
+}
+
+impl Medium {
+    fn of(segment: u64) -> Medium {
+        match segment.is_multiple_of(2) {
+            true => Medium::Disk,
+            false => Medium::Memory,
+        }
+    }
+}
+
 /// The directory of a journal.
 #[derive(Clone)]
 pub struct Directory {
     pub io: Io,
     pub path: PathBuf,
+    pub spare: Option<PathBuf>,
 }
 
 impl Directory {
-    fn segment(&self, number: u64) -> PathBuf {
-        self.path.join(format!("{number:016x}{SUFFIX}"))
+    /// The directory of a medium's segments, and the prefix of their names.
+    fn place(&self, medium: Medium) -> Option<(&Path, String)> {
+        Some(match medium {
+            Medium::Disk => (&self.path, String::new()),
+            Medium::Memory => (
+                self.spare.as_ref()?,
+                format!("{}-", self.path.file_name()?.display()),
+            ),
+        })
+    }
+
+    fn segment(&self, number: u64) -> io::Result<PathBuf> {
+        let (dir, prefix) = (self.place(Medium::of(number))).ok_or(io::ErrorKind::NotFound)?;
+        Ok(dir.join(format!("{prefix}{number:016x}{SUFFIX}")))
     }
 
     /// The numbers and lengths of the segments.
     async fn list(&self) -> io::Result<BTreeMap<u64, u64>> {
-        let items = match self.io.read_dir(&self.path).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            items => items?,
-        };
-        let number = |name: &str| u64::from_str_radix(name.strip_suffix(SUFFIX)?, 16).ok();
-        let segments = items
-            .iter()
-            .filter_map(|item| Some((number(&item.name)?, item.len)));
-        Ok(segments.collect())
+        let mut segments = BTreeMap::new();
+        let places = [Medium::Disk, Medium::Memory].map(|medium| self.place(medium));
+        for (dir, prefix) in places.into_iter().flatten() {
+            let items = match self.io.read_dir(dir).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+                items => items?,
+            };
+            segments.extend(items.iter().filter_map(|item| {
+                let digits = item.name.strip_prefix(&prefix)?.strip_suffix(SUFFIX)?;
+                Some((u64::from_str_radix(digits, 16).ok()?, item.len))
+            }));
+        }
+        Ok(segments)
     }
 
     /// The data of writes, which must be in the order of their positions.
@@ -61,7 +95,7 @@ impl Directory {
             let Position { segment, offset } = first.position;
             let start = |extent: &Extent| (extent.position.offset - offset) as usize;
             let length = start(last) + last.length as usize;
-            let file = self.io.open(&self.segment(segment), Open::read()).await?;
+            let file = self.io.open(&self.segment(segment)?, Open::read()).await?;
             let span = Bytes::from(file.read_at(offset, length).await?);
             if span.len() < length {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -75,7 +109,7 @@ impl Directory {
     /// Removes the segments, the newest last, because it shows that the others are obsolete.
     pub async fn clear(&self) -> io::Result<()> {
         for number in self.list().await?.into_keys() {
-            match self.io.remove_file(&self.segment(number)).await {
+            match self.io.remove_file(&self.segment(number)?).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -144,15 +178,17 @@ pub struct Segments {
     /// The newest segment with a checkpoint, and the length of that.
     newest: u64,
     checkpoint_bytes: u64,
+    /// The newest such segment that a reboot would leave.
+    newest_on_disk: u64,
 }
 
 impl Segments {
     /// Reads a journal. Nothing is written before [`Segments::start`].
     pub async fn load(directory: Directory) -> io::Result<(Segments, Contents)> {
         let (io, earlier) = (&directory.io, directory.list().await?);
-        let (mut contents, mut newest) = (Contents::default(), 0);
+        let (mut contents, mut newest, mut intact) = (Contents::default(), 0, Vec::new());
         for &segment in earlier.keys().rev() {
-            let path = directory.segment(segment);
+            let path = directory.segment(segment)?;
             let (bytes, at) = (&io.read_file(&path).await?, 0);
             let mut reader = Reader { segment, bytes, at };
             let Some(checkpoint) = reader.checkpoint(&path)? else {
@@ -160,10 +196,10 @@ impl Segments {
             };
             (contents, newest) = (checkpoint, segment);
             for (&segment, _) in earlier.range(..segment) {
-                let path = directory.segment(segment);
+                let path = directory.segment(segment)?;
                 let (bytes, at) = (&io.read_file(&path).await?, 0);
                 let mut reader = Reader { segment, bytes, at };
-                reader.checkpoint(&path)?;
+                intact.extend(reader.checkpoint(&path)?.map(|_| segment));
                 while let Some((record, position)) = reader.next() {
                     if let Record::Partition(number, Change::Write(write)) = record {
                         contents.index(number, &write, position);
@@ -176,7 +212,10 @@ impl Segments {
             break;
         }
         let last = earlier.last_key_value().map_or(0, |(number, _)| *number);
+        let is_on_disk = |segment: &u64| Medium::of(*segment) == Medium::Disk;
+        let newest_on_disk = intact.into_iter().chain([newest]).rfind(is_on_disk);
         let segments = Segments {
+            newest_on_disk: newest_on_disk.unwrap_or(0),
             end: Position {
                 segment: last + 1,
                 offset: 0,
@@ -194,6 +233,10 @@ impl Segments {
         self.active.is_some()
     }
 
+    pub fn is_on_disk(&self) -> bool {
+        self.is_writable() && Medium::of(self.end.segment) == Medium::Disk
+    }
+
     pub fn bytes(&self) -> u64 {
         self.earlier.values().sum::<u64>() + self.end.offset
     }
@@ -209,7 +252,7 @@ impl Segments {
     }
 
     /// Starts a segment.
-    pub fn start(&mut self, contents: &Contents) -> io::Result<()> {
+    pub fn start(&mut self, contents: &Contents, medium: Medium) -> io::Result<()> {
         let Some(directory) = &self.directory else {
             return Ok(());
         };
@@ -217,15 +260,19 @@ impl Segments {
             self.earlier.insert(self.end.segment, self.end.offset);
         }
         self.pending.clear();
-        let segment = self.end.segment + 1;
+        let next = self.end.segment + 1;
+        let segment = next + u64::from(Medium::of(next) != medium);
         self.end = Position { segment, offset: 0 };
         let checkpoint = encode_record(CHECKPOINT, VERSION, contents).map_err(io::Error::other)?;
-        let file = directory.io.create_now(&directory.segment(segment))?;
+        let file = directory.io.create_now(&directory.segment(segment)?)?;
         self.active = Some(file);
         self.checkpoint_bytes = checkpoint.len() as u64;
         (self.end.offset, self.pending) = (self.checkpoint_bytes, checkpoint);
         self.write(&[])?;
         self.newest = segment;
+        if medium == Medium::Disk {
+            self.newest_on_disk = segment;
+        }
         Ok(())
     }
 
@@ -272,16 +319,20 @@ impl Segments {
     /// Removes the segments that are no longer needed, in the background. Returns whether there were any.
     pub fn trim(&mut self, contents: &Contents) -> bool {
         let is_obsolete = |number: &u64, _: &mut u64| {
-            *number != self.newest && !contents.usage.segments.contains_key(number)
+            ![self.newest, self.newest_on_disk].contains(number)
+                && !contents.usage.segments.contains_key(number)
         };
         let obsolete = Vec::from_iter(self.earlier.extract_if(.., is_obsolete));
         let Some(directory) = self.directory.clone().filter(|_| !obsolete.is_empty()) else {
             return false;
         };
         boomfs_io::spawn(async move {
-            for (number, _) in obsolete {
+            for path in obsolete
+                .into_iter()
+                .flat_map(|(number, _)| directory.segment(number))
+            {
                 // One that stays is removed by the next process that loads the journal.
-                let _ = directory.io.remove_file(&directory.segment(number)).await;
+                let _ = directory.io.remove_file(&path).await;
             }
         });
         true

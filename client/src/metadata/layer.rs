@@ -8,6 +8,7 @@ use crate::journal::layer::Journal;
 use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::metadata::closes::precedes_data;
+use crate::metadata::free_space::FreeSpace;
 use crate::metadata::local_ops::Local;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::hooks::Command;
@@ -41,6 +42,7 @@ pub struct Metadata {
     reserving: tokio::sync::Mutex<()>,
     /// Held while a page of an existing directory is read into the cache.
     pub(super) loading: tokio::sync::Mutex<()>,
+    free_space: tokio::sync::Mutex<FreeSpace>,
 }
 
 impl Drop for Metadata {
@@ -120,6 +122,7 @@ impl Metadata {
             timeout,
             reserving: tokio::sync::Mutex::default(),
             loading: tokio::sync::Mutex::default(),
+            free_space: tokio::sync::Mutex::default(),
         }
     }
 
@@ -421,6 +424,12 @@ impl Metadata {
             Answer::StatFs(statfs) => Ok(statfs),
             other => Err(unexpected("statfs", &other)),
         }
+    }
+
+    /// See [`FreeSpace::admit`].
+    pub async fn has_ample_space(&self, bytes: u64) -> Option<bool> {
+        let mut space = self.free_space.lock().await;
+        space.admit(&self.io, &self.session, bytes).await
     }
 
     /// Asks the partition to free space for a writer. Returns whether it has deleted files whose space will return.

@@ -33,7 +33,7 @@ impl Worker {
         let client = if has_journal {
             let _ = io.create_dir_all(Path::new(JOURNAL)).await;
             let _ = io.sync_dir(Path::new("/")).await;
-            let journal = Journal::open(&io, Path::new(JOURNAL)).await?;
+            let journal = Journal::open(&io, Path::new(JOURNAL), None).await?;
             Client::with_journal(io, config, journal, true).await?
         } else {
             Client::connect(io, config).await?

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::files::writer::flush::Flush;
 use crate::files::writer::shared::Writer;
 use crate::journal::layer::NewWrite;
+use crate::journal::record::Position;
 use crate::limits;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -28,6 +29,15 @@ pub enum Place {
     End,
 }
 
+/// A part of a write that is in the buffer.
+struct Buffered {
+    offset: u64,
+    /// Its place in the journal.
+    position: Option<Position>,
+    /// False if the journal could not record it on disk.
+    is_safe: bool,
+}
+
 impl Writer {
     /// Buffers bytes and returns their offset. Waits while this file or the whole client has too many.
     pub async fn put(
@@ -43,29 +53,30 @@ impl Writer {
             Place::At(offset) => offset,
             Place::End => self.state().size,
         };
-        if self.is_journaled() {
-            self.reserve(offset, data.len() as u64).await?;
-        }
+        let may_not_fit = self.is_journaled() && self.reserve(offset, data.len() as u64).await?;
         if offset < self.block_size && !self.is_written.swap(true, Ordering::Relaxed) {
             let comes = self.meta.want_first_block(self.ino);
             self.has_block.fetch_or(comes, Ordering::Relaxed);
         }
         self.in_background.store(false, Ordering::Relaxed);
         let packet = usize::try_from(limits::PACKET).unwrap_or(usize::MAX);
-        let (within, mut first, mut is_safe) = (self.timeout, None, true);
+        let (within, mut first, mut last, mut is_safe) = (self.timeout, None, None, true);
         for part in data.chunks(packet) {
             let put = self.put_part(place, part, &reclaim);
             let put = self.pool.unless_stalled(within, put).await;
-            let (offset, is_recorded) = put.ok_or_else(|| Error::TimedOut {
+            let put = put.ok_or_else(|| Error::TimedOut {
                 what: Subject::ino("write", self.ino).to_string(),
                 within,
                 who: "the write buffer is full and the DataNodes are not accepting data".to_owned(),
             })??;
-            first.get_or_insert(offset);
-            is_safe &= is_recorded;
+            first.get_or_insert(put.offset);
+            (last, is_safe) = (put.position, is_safe && put.is_safe);
             if let Place::At(offset) = &mut place {
                 *offset += part.len() as u64;
             }
+        }
+        if let Some(write) = last.filter(|_| may_not_fit) {
+            Box::pin(self.store_or_withdraw(write)).await?;
         }
         if !is_safe {
             self.flush_detached(Flush::ToDisk).await?;
@@ -73,13 +84,12 @@ impl Writer {
         Ok(first.unwrap_or(offset))
     }
 
-    /// Returns the offset, and false if the journal could not record the write.
     async fn put_part(
         self: &Arc<Writer>,
         place: Place,
         part: &[u8],
         reclaim: impl Fn(),
-    ) -> Result<(u64, bool), Error> {
+    ) -> Result<Buffered, Error> {
         let (budget, mut yields) = (&self.pool.budgets.dirty, true);
         loop {
             reclaim();
@@ -110,7 +120,7 @@ impl Writer {
         part: &[u8],
         memory: Permit,
         yields: bool,
-    ) -> Option<(u64, bool)> {
+    ) -> Option<Buffered> {
         let (io, limit) = (&self.io, self.pool.budgets.buffer_limit());
         let mut state = self.state();
         let buffered = state.buffered();
@@ -151,7 +161,11 @@ impl Writer {
             let sender = Arc::clone(self);
             boomfs_io::spawn(async move { sender.send_full().await });
         }
-        fits.then_some((offset, is_safe))
+        fits.then_some(Buffered {
+            offset,
+            position: state.journaled,
+            is_safe,
+        })
     }
 
     pub fn backlog(&self) -> Option<Backlog> {

@@ -1,10 +1,15 @@
-//! Reserves space under a quota before a write is acknowledged (`namenode/rules/ops/quotas/reserve_space.olg`).
+//! Makes sure that a write fits before it is acknowledged.
+//!
+//! Space under a quota is reserved (`namenode/rules/ops/quotas/reserve_space.olg`). While the cluster is almost full, a
+//! write that adds data is stored before it returns, and taken back if the DataNodes refuse it.
 
+use crate::blocks::sync::sync_blocks;
 use crate::error::{Error, unexpected};
 use crate::files::writer::flush::Flush;
 use crate::files::writer::restart::is_lack_of_space;
 use crate::files::writer::shared::Writer;
 use crate::files::writer::state::WriterState;
+use crate::journal::record::Position;
 use crate::limits;
 use boomfs_wire::{Answer, Op, errno};
 use std::sync::Arc;
@@ -34,17 +39,52 @@ impl WriterState {
 }
 
 impl Writer {
-    /// Fails if a write would not fit.
-    pub(super) async fn reserve(self: &Arc<Writer>, offset: u64, length: u64) -> Result<(), Error> {
-        let is_full = self.state().stalled.as_ref().is_some_and(is_lack_of_space);
-        if is_full {
-            self.flush_detached(Flush::Before).await?;
-        }
+    /// Fails if a write would not fit. Returns true if only [`Writer::store_or_withdraw`] can tell.
+    pub(super) async fn reserve(
+        self: &Arc<Writer>,
+        offset: u64,
+        length: u64,
+    ) -> Result<bool, Error> {
         let growth = self.state().growth(offset, length);
+        let is_scarce = growth > 0 && self.meta.has_ample_space(growth).await == Some(false);
+        let is_full = self.state().stalled.as_ref().is_some_and(is_lack_of_space);
+        if is_full || is_scarce && self.has_journaled_writes() {
+            match self.flush_detached(Flush::Before).await {
+                Err(error) if is_full || is_lack_of_space(&error) => return Err(error),
+                _ => {}
+            }
+        }
         while !self.state().charge(growth) {
             Box::pin(self.extend_reservation(growth)).await?;
         }
-        Ok(())
+        Ok(is_scarce)
+    }
+
+    /// Stores the write at this position of the journal. After any other error than a lack of space, it stays there.
+    pub(super) async fn store_or_withdraw(
+        self: &Arc<Writer>,
+        write: Position,
+    ) -> Result<(), Error> {
+        let flushed = self.flush_detached(Flush::Before).await;
+        let Some(error) = flushed.err().filter(is_lack_of_space) else {
+            return Ok(());
+        };
+        let _sender = self.sender.lock().await;
+        // The journal gives up its copy of the committed writes too.
+        let unsynced = self.state().unsynced.clone();
+        sync_blocks(&self.pool, unsynced.values(), self.deadline()).await;
+        let mut state = self.state();
+        // Write-back may have found space meanwhile.
+        let Some(attr) = state.attr.clone().filter(|_| state.must_restart) else {
+            return Ok(());
+        };
+        if !self.meta.journal.withdraw(self.ino, write) {
+            return Ok(());
+        }
+        state.restart(&attr, &[], None);
+        state.stalled = None;
+        self.buffer_space.notify_waiters();
+        Err(error)
     }
 
     async fn extend_reservation(self: &Arc<Writer>, growth: u64) -> Result<(), Error> {
