@@ -11,8 +11,11 @@
 )]
 
 use crate::hash::HashMap;
+use crate::name_log::{NameChange, NameLog};
 use boomfs_client::{At, Ino};
 use fuser::{FileAttr, FileType};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -88,9 +91,17 @@ struct Table {
     /// When the NameNode last granted a lock. Replies to earlier requests must not be cached.
     locked: Option<Instant>,
     sweep_at: usize,
+    /// Present if another process can take over.
+    log: Option<NameLog>,
 }
 
 impl Table {
+    fn log(&mut self, change: impl FnOnce() -> NameChange) {
+        if let Some(log) = &mut self.log {
+            log.push(&change());
+        }
+    }
+
     fn attach(&mut self, ino: Ino, dentry: Dentry) {
         let names = self.names.entry(ino);
         let names = names.or_insert_with(|| Vec::with_capacity(1));
@@ -215,13 +226,63 @@ impl Dentries {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Takes over the names that earlier processes have given to the kernel, and logs the following ones.
+    pub(crate) fn inherit(&self, file: OwnedFd) -> io::Result<()> {
+        let (log, changes) = NameLog::open(file, self.ttl.saturating_add(GRACE))?;
+        let now = Instant::now();
+        for (age, change) in changes {
+            match change {
+                NameChange::Found(dir, name, ino) => {
+                    // The log does not say which names were contended, so all are checked.
+                    let (is_file, fetched) = (false, now.checked_sub(age).unwrap_or(now));
+                    let entry = |ino| Entry {
+                        ino,
+                        is_file,
+                        fetched,
+                    };
+                    self.record_at(fetched, dir, &name, ino.map(entry));
+                }
+                NameChange::Removed(at) => self.removed(&at),
+                NameChange::Renamed { from, to, exchange } => self.renamed(&from, &to, exchange),
+            }
+        }
+        self.table().log = Some(log);
+        Ok(())
+    }
+
+    /// Must precede a reply that gives the kernel a name.
+    pub(crate) fn flush_log(&self) {
+        self.with_log(NameLog::flush);
+    }
+
+    pub(crate) fn trim_log(&self) {
+        self.with_log(NameLog::trim);
+    }
+
+    fn with_log(&self, act: fn(&mut NameLog) -> io::Result<()>) {
+        if let Some(Err(error)) = self.table().log.as_mut().map(act) {
+            tracing::debug!("cannot update the log of cached names: {error}");
+        }
+    }
+
     /// Records what the kernel is told about a name; `None` if it does not exist. Returns the inode that the name led
     /// to before, if that was another one.
     pub(crate) fn record_reply(&self, dir: Ino, name: &[u8], target: Option<Entry>) -> Option<Ino> {
+        self.record_at(Instant::now(), dir, name, target)
+    }
+
+    fn record_at(
+        &self,
+        since: Instant,
+        dir: Ino,
+        name: &[u8],
+        target: Option<Entry>,
+    ) -> Option<Ino> {
         if self.ttl.is_zero() || matches!(name, b"." | b"..") {
             return None;
         }
-        let (since, mut table) = (Instant::now(), self.table());
+        let mut table = self.table();
+        table.log(|| NameChange::Found(dir, name.to_vec(), target.map(|entry| entry.ino)));
         if target.is_some_and(|entry| table.renew(dir, name, entry, since)) {
             return None;
         }
@@ -316,7 +377,9 @@ impl Dentries {
 
     /// Records that this mount has removed a name, which the kernel then drops.
     pub(crate) fn removed(&self, at: &At) {
-        self.table().detach(&key(at));
+        let mut table = self.table();
+        table.log(|| NameChange::Removed(at.clone()));
+        table.detach(&key(at));
     }
 
     /// Records that a name of an inode was current until this mount removed it. A concurrent lookup may have found it
@@ -330,6 +393,11 @@ impl Dentries {
     /// Records a rename by this mount. The kernel moves its cached entries, whether or not they were current.
     pub(crate) fn renamed(&self, from: &At, to: &At, exchange: bool) {
         let mut table = self.table();
+        table.log(|| NameChange::Renamed {
+            from: from.clone(),
+            to: to.clone(),
+            exchange,
+        });
         let moved = table.detach(&key(from));
         let replaced = table.detach(&key(to)).filter(|_| exchange);
         for (entry, at) in [(moved, to), (replaced, from)] {

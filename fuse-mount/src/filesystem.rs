@@ -117,7 +117,10 @@ macro_rules! answer {
                 Client::run_call(KernelCall { id, is_resent, locks }, $work).await
             });
             match $ticket.run(work.as_mut()).await {
-                Ok(Ok($value)) => $done,
+                Ok(Ok($value)) => {
+                    $state.dentries.flush_log();
+                    $done
+                }
                 Ok(Err(error)) => {
                     $reply.error($state.conclude(&$ticket, error).await);
                     if $ticket.is_resent() {
@@ -525,8 +528,9 @@ impl Filesystem for FuseHandler {
     fn opendir(&self, request: &Request, number: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         // opendir(3) and fts(3) pass this flag. Opens for `fsync` or `openat` usually do not.
         let will_list = flags.0 & libc::O_NONBLOCK != 0;
+        let requester = Requester::of(request);
         let ticket = self.begin(Call::Open, request, number);
-        answer!(self, ticket, reply, |state| state.opendir(&ticket, ino(number), will_list),
+        answer!(self, ticket, reply, |state| state.opendir(&ticket, &requester, ino(number), will_list),
             handle => reply.opened(FileHandle(handle), FopenFlags::empty()),
             else handle => state.dirs.remove(handle));
     }
@@ -565,6 +569,7 @@ impl Filesystem for FuseHandler {
                     break;
                 }
             }
+            state.dentries.flush_log();
             reply.ok();
         });
     }

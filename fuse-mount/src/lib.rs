@@ -40,18 +40,20 @@ mod inode_update;
 mod inodes;
 mod kernel_permissions;
 mod kernel_size;
-mod lineages;
+mod lock_cover;
 mod lock_grants;
 mod lookup_errors;
 mod mapped_pages;
 mod mount;
 mod mountinfo;
+mod name_log;
 mod notify;
 mod open_reads;
 mod ops;
 mod options;
 mod overtaking_reads;
 mod pending;
+mod per_thread;
 mod prefetch;
 mod preflight;
 mod procfs;
@@ -77,6 +79,7 @@ pub use self::{
     flags::Flags,
     flush::return_delegations,
     mount::{Mount, Prepared},
+    name_log::new_name_log,
     options::Options,
     preflight::check as check_mountpoint,
     stats::{Stats, stats},

@@ -118,6 +118,9 @@ impl Mount {
     ) -> Result<(Prepared, Vec<u8>), Error> {
         options.apply(flags);
         let handler = handler(client, path, &options, flags)?;
+        let names = inheritance.name_log.try_clone();
+        let inherited = names.and_then(|names| handler.state.dentries.inherit(names));
+        inherited.map_err(|why| refused(path, why))?;
         let terms = &inheritance.terms;
         let keeper = Keeper::Supervisor {
             can_resend: terms.can_resend(),

@@ -13,7 +13,7 @@ use crate::dirs::{Listings, OpenDir};
 use crate::fills::Fills;
 use crate::handles::{Handles, OpenFile, Releasing};
 use crate::inodes::Inodes;
-use crate::lineages::Lineages;
+use crate::lock_cover::LockCover;
 use crate::lock_grants::LockGrants;
 use crate::lookup_errors::LookupErrors;
 use crate::notify::Notify;
@@ -63,7 +63,7 @@ pub(crate) struct State {
     /// When the NameNode last refused the conditions of a command although they held.
     conditions_refused: std::sync::Mutex<Option<Instant>>,
     pub lock_grants: LockGrants,
-    pub lineages: Lineages,
+    pub lock_cover: LockCover,
     pub unreleased: Unreleased,
     pub requests: Arc<Requests>,
     /// The files that this mount is unlinking or replacing; the kernel allows one such call per file. An open that
@@ -113,7 +113,7 @@ impl State {
             scans: std::sync::Mutex::default(),
             conditions_refused: std::sync::Mutex::default(),
             lock_grants: LockGrants::default(),
-            lineages: Lineages::default(),
+            lock_cover: LockCover::new(),
             unreleased: Unreleased::default(),
             requests,
             removals: Pending::new(),

@@ -43,6 +43,8 @@ pub struct Inheritance {
     pub device: OwnedFd,
     /// What is known about it.
     pub terms: Terms,
+    /// The file from [`crate::new_name_log`].
+    pub name_log: OwnedFd,
 }
 
 impl Inheritance {

@@ -15,6 +15,14 @@ pub(crate) fn start(state: &Arc<State>) {
     state.runtime.spawn(boomfs_io::boxed(pruning));
     let revalidating = revalidate_writable(Arc::downgrade(state));
     state.runtime.spawn(boomfs_io::boxed(revalidating));
+    let trimming = trim_name_log(Arc::downgrade(state));
+    state.runtime.spawn(boomfs_io::boxed(trimming));
+}
+
+async fn trim_name_log(state: Weak<State>) {
+    while let Some(state) = next_round(&state).await {
+        state.dentries.trim_log();
+    }
 }
 
 async fn next_round(state: &Weak<State>) -> Option<Arc<State>> {

@@ -126,19 +126,19 @@ static void deny(const char *path, enum revocation how) {
     else set_acl(path, 0);
 }
 
-enum use { READING, TRUNCATING, HELD_OPEN, LISTING, USES };
+enum use { READING, TRUNCATING, HELD_OPEN, LISTING, FIRST_LISTING, USES };
 
 static void revoked_access(enum revocation how, const char *changed, enum use use) {
     snprintf(name, sizeof name, "revoked-%d-%zu-%d", how, strlen(changed), use);
     CHECK(!mkdir(THERE(""), 0777) && !mkdir(THERE("/d"), 0777));
     put(THERE("/d/f"), 0, "public");
     allow(THERE(changed), how);
-    const char *opened = use == LISTING ? "/d" : "/d/f";
-    int flags = use == LISTING ? O_DIRECTORY | O_NONBLOCK : use == TRUNCATING ? O_WRONLY | O_TRUNC : O_RDONLY;
+    const char *opened = use >= LISTING ? "/d" : "/d/f";
+    int flags = use >= LISTING ? O_DIRECTORY | O_NONBLOCK : use == TRUNCATING ? O_WRONLY | O_TRUNC : O_RDONLY;
     int held = open(HERE("/d/f"), use == HELD_OPEN ? O_RDONLY : O_PATH);
     struct stat status;
     if (use == HELD_OPEN) CHECK(read(held, (char[8]){0}, 8) == 6);
-    CHECK(!open_as_user(HERE(opened), flags));
+    if (use != FIRST_LISTING) CHECK(!open_as_user(HERE(opened), flags));
     deny(THERE(changed), how);
     put(THERE("/d/f"), 0, "secret");
     /* The kernel ignores these attributes, because its pages are invalidated during the request. */
@@ -164,7 +164,7 @@ static void permissions(void) {
     for (int how = 0; how < REVOCATIONS; how++) {
         for (int use = 0; use < LISTING; use++)
             revoked_access(how, "/d/f", use), revoked_access(how, "/d", use), revoked_access(how, "", use);
-        revoked_access(how, "/d", LISTING);
+        for (int use = LISTING; use < USES; use++) revoked_access(how, "/d", use), revoked_access(how, "", use);
     }
     retained_access();
 }

@@ -94,6 +94,31 @@ fn a_call_survives_any_number_of_kills_and_one_crash() -> Result<()> {
     up.stop()
 }
 
+/// S25, S32, S44.
+#[test]
+fn successors_check_the_names_that_the_kernel_has_cached() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "-o", "dirsync"])?;
+    let (mut process, _) = mount(&env, "$BOOMFS", "-o attr_timeout=600")?;
+    let sh = |script: &str| env.script(script)?.ok();
+    up.sh("mkdir dir listed; touch lock removed; echo old >file; echo old >listed/file")?;
+    sh("cd other; stat dir file removed; ls -l listed; echo old >own; mv own renamed")?;
+    for _ in 0..2 {
+        end_worker(&process, Signal::KILL)?;
+        sh("stat -f other")?;
+    }
+    up.sh("for f in file listed/file renamed dir; do mv $f $f.1; done; mkdir dir; rm removed")?;
+    sh("cd other; for f in file listed/file renamed dir/new; do echo new >$f; done")?;
+    assert_eq!(
+        up.sh("cat file.1 renamed.1 listed/file.1; ls dir")?,
+        "old\nold\nold\nnew\n"
+    );
+    sh("flock other/lock test ! -e other/removed")?;
+    process.stop(MINUTE)?;
+    up.stop()
+}
+
 #[test]
 fn a_call_that_is_in_flight_in_two_crashes_gets_eio() -> Result<()> {
     require_fuse!();

@@ -4,6 +4,7 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
+use crate::caller::Requester;
 use crate::convert::{file_attr, file_type};
 use crate::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
@@ -113,12 +114,15 @@ impl State {
     pub(crate) async fn opendir(
         &self,
         ticket: &Ticket,
+        requester: &Requester,
         ino: Ino,
         will_list: bool,
     ) -> Result<u64, Errno> {
         let dir = OpenDir::new(ino);
         let waits = self.check_is_remote(ino);
-        if will_list && waits && self.preload_checked(&dir).await {
+        // The combined request checks no permissions.
+        let searcher = self.searcher(requester, ino);
+        if will_list && waits && requester.uid == 0 && self.preload_checked(&dir).await {
             self.dirs.insert(ticket.number(), dir);
             return Ok(ticket.number());
         }
@@ -127,7 +131,7 @@ impl State {
                 dir.page.lock().await.preloaded = Some(Instant::now());
             }
         };
-        let (checked, ()) = tokio::join!(self.check_names(ticket, None, ino), preload);
+        let (checked, ()) = tokio::join!(self.check_names(ticket, searcher.as_ref(), ino), preload);
         if let Some(attr) = checked? {
             self.check_directory_permissions(ticket, &attr).await?;
         }

@@ -107,6 +107,7 @@ impl State {
         };
         match locking.map_err(|error| failed_lock(&error))? {
             LockOutcome::Taken(attr) => {
+                self.lock_cover.lock_taken();
                 self.revalidate_after_lock(file, by.pid, attr).await;
                 Ok(())
             }

@@ -26,7 +26,7 @@ const MAX_MESSAGE: usize = 64 << 10;
 /// From the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// The previous worker may still be running.
+    /// Comes with the log of the kernel's names. The previous worker may still be running.
     Start {
         /// The directory of the journal, which all workers of one supervisor share.
         journal: std::path::PathBuf,

@@ -74,11 +74,15 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn spawn(mut command: Command, start: &Order) -> anyhow::Result<Worker> {
+    pub fn spawn(
+        mut command: Command,
+        start: &Order,
+        name_log: BorrowedFd<'_>,
+    ) -> anyhow::Result<Worker> {
         let (channel, socket) = Channel::pair().context("cannot start a worker")?;
         command.arg("--worker").stdin(socket).stdout(Stdio::null());
         let child = command.spawn().context("cannot start a worker")?;
-        channel.send(start, None);
+        channel.send(start, Some(name_log));
         Ok(Worker {
             child: Some(child),
             channel,

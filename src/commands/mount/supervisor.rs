@@ -14,7 +14,7 @@ use crate::host::{Signals, mountpoint};
 use crate::{errors, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_fuse_mount::{Connection, Options, Terms};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -96,6 +96,7 @@ struct Launcher {
     args: Args,
     verbose: u8,
     journal: JournalDir,
+    name_log: OwnedFd,
     /// The binary of the last worker that has served.
     program: Program,
     installed: PathBuf,
@@ -116,6 +117,7 @@ impl Launcher {
             args,
             verbose,
             journal,
+            name_log: boomfs_fuse_mount::new_name_log().context("cannot make a file in memory")?,
             program: Program::running(&installed)?,
             installed,
         })
@@ -129,7 +131,7 @@ impl Launcher {
             journal: self.journal.path().to_owned(),
             terms: terms.cloned(),
         };
-        Worker::spawn(command, &start)
+        Worker::spawn(command, &start, self.name_log.as_fd())
     }
 
     /// Keeps what a worker has learned for its successors.

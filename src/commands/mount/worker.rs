@@ -76,7 +76,7 @@ async fn exchange(channel: &Channel, report: &Report) -> anyhow::Result<(Order, 
 async fn serve(args: &Args, slot: Slot, channel: &Channel) -> anyhow::Result<Report> {
     // A terminal or a service manager signals the whole group, and the supervisor decides what follows.
     let _ignored = Signals::install()?;
-    let (Order::Start { journal, terms }, _) = receive(channel).await? else {
+    let (Order::Start { journal, terms }, Some(name_log)) = receive(channel).await? else {
         bail!("the supervisor did not send its terms");
     };
     let journal = JournalDir::join(&journal)
@@ -108,6 +108,7 @@ async fn serve(args: &Args, slot: Slot, channel: &Channel) -> anyhow::Result<Rep
             slot,
             device,
             terms,
+            name_log,
         };
         let (prepared, init_reply) =
             Mount::inherit(client.clone(), &args.dir, options, &flags, inheritance).await?;
