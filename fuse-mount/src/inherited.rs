@@ -4,7 +4,7 @@ use crate::abi::RESENT;
 use crate::convert::OpenMode;
 use crate::handles::OpenFile;
 use crate::state::State;
-use boomfs_client::{Caller, Ino, OpenHandle};
+use boomfs_client::{Ino, OpenHandle};
 use fuser::{Errno, OpenFlags};
 use futures_util::stream::{self, StreamExt};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ impl State {
         stream::iter(handles.clone())
             .for_each_concurrent(CONCURRENT_OPENS, |(number, one)| self.reopen(number, one))
             .await;
+        self.client.release_inherited_opens();
         self.requests.expect_resent(journal.calls());
         // The kernel does not repeat a RELEASE that was answered before its locks were released.
         let mut released = Vec::new();
@@ -50,10 +51,7 @@ impl State {
 
     async fn reopen(&self, number: u64, handle: OpenHandle) {
         let (ino, opened) = (handle.ino, OpenMode::new(OpenFlags(handle.flags)));
-        if self.client.is_restricted() {
-            // Only a reply shows the partition of such a client's inode.
-            let _ = self.client.getattr(&Caller::CHECKED, ino).await;
-        }
+        self.client.find_partition_of(ino).await;
         if handle.flags == KEPT {
             self.client.note_open(ino);
             return self.inodes.inherit_unlinked(ino);

@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::paths::{ROOT, child, in_root};
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, ensure};
-use boomfs_client::{Client, Config, CreateFile, Ino, Kind};
+use boomfs_client::{Client, Config, CreateFile, Ino, Kind, OpenHandle};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -645,6 +645,36 @@ fn a_rename_that_waits_for_an_inherited_append_does_not_hold_it_up() -> Result<(
         );
         let found = read_all(&cluster.client("look").await?).await?;
         ensure!(found.keys().eq(["/d/log", "/d/new"]) && found["/d/log"].len() == 2 * RECORD);
+        Ok(())
+    })
+}
+
+/// S17, S32.
+#[test]
+fn a_successor_keeps_an_unlinked_file_for_as_long_as_it_is_open() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let cluster = Cluster::start(&world, 1).await?;
+        let config = Config::new(vec![NAMENODE.to_owned()], "user");
+        let start = || Worker::start(world.node("user"), config.clone(), true);
+        let (first, fate) = (start().await?.client, world.node("fate"));
+        let ino = first.tmpfile(&ROOT, Ino::ROOT, 0o644.into()).await?.ino;
+        let handle = OpenHandle {
+            ino,
+            flags: 0,
+            uid: 0,
+            thread: 0,
+        };
+        first.note_open(ino);
+        first.journal().set_handle(2, Some(handle));
+        fate.sleep(Duration::from_secs(120)).await;
+        world.crash_with("user", Unsynced::Kept);
+        let (next, other) = (start().await?.client, cluster.client("look").await?);
+        fate.sleep(Duration::from_secs(20)).await;
+        other.getattr(&ROOT, ino).await?;
+        next.release_inherited_opens();
+        fate.sleep(Duration::from_secs(20)).await;
+        ensure!(other.getattr(&ROOT, ino).await.is_err());
         Ok(())
     })
 }

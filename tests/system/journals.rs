@@ -1,5 +1,6 @@
 //! The journal of a real mount: crashes, a full disk, conflicts and quotas (S32, S38, S45).
 
+use crate::kernel::mount_guest;
 use crate::{MINUTE, test_env};
 use anyhow::{Result, ensure};
 use boomfs_drill::Supervised;
@@ -7,6 +8,8 @@ use boomfs_tests::{MultiProcess, Process, TestEnv, Up, eventually};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const SOURCE: &str =
@@ -77,24 +80,45 @@ fn up_stores_its_journal_after_a_kill() -> Result<()> {
 #[test]
 fn each_call_takes_effect_once_while_workers_are_killed() -> Result<()> {
     require_fuse!();
-    kill_workers_during_calls(64)
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let mut process = mount(&env, "other", &[])?;
+    // Only the second directory is delegated.
+    sh(&env, "mkdir mnt/old other/new")?;
+    kill_workers_during_calls(&up, &process, &env.path("other"))?;
+    process.stop(MINUTE)?;
+    up.stop()
 }
 
 #[test]
 fn a_killed_worker_is_replaced_while_the_journal_disk_fills() -> Result<()> {
     require_fuse!();
-    kill_workers_during_calls(0)
-}
-
-/// The journal's disk has 64 KiB free, and so many MiB more.
-fn kill_workers_during_calls(mib: u64) -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1"])?;
-    fs::write(env.disk("disk", mib + 1)?.join("filler"), [0; 960 << 10])?;
+    fs::write(env.disk("disk", 1)?.join("filler"), [0; 960 << 10])?;
     let mut process = mount(&env, "other", &["-o", "journal=disk"])?;
-    let (supervisor, place) = (process.pid(), env.path("other"));
-    // Only the second directory is delegated.
     sh(&env, "mkdir mnt/old other/new")?;
+    kill_workers_during_calls(&up, &process, &env.path("other"))?;
+    process.stop(MINUTE)?;
+    let has_failed = |line: &String| line.contains("cannot write the journal");
+    ensure!(process.stderr().iter().any(has_failed));
+    up.stop()
+}
+
+#[test]
+fn a_killed_worker_of_a_restricted_mount_is_replaced_in_each_partition() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1", "--partition", "/new"])?;
+    up.sh("mkdir old; chmod 777 old new")?;
+    let mut guest = mount_guest(&env, &up, &up.boomfs(&["token", "guest", "--root"])?)?;
+    kill_workers_during_calls(&up, &guest, &env.path("guest"))?;
+    guest.stop(MINUTE)?;
+    up.stop()
+}
+
+/// Runs a program in each of the mount's directories `old` and `new`.
+fn kill_workers_during_calls(up: &Up, process: &Process, place: &Path) -> Result<()> {
     let is_over = AtomicBool::new(false);
     let work = |name: &str| -> Result<String> {
         let (dir, mut expected) = (place.join(name), String::new());
@@ -102,9 +126,12 @@ fn kill_workers_during_calls(mib: u64) -> Result<()> {
             .append(true)
             .create_new(true)
             .open(dir.join("log"))?;
+        let mut unnamed = File::create_new(dir.join("unnamed"))?;
+        fs::remove_file(dir.join("unnamed"))?;
         for round in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
             let (line, inner) = (format!("{round}\n"), dir.join("d"));
             log.write_all(line.as_bytes())?;
+            unnamed.write_all(line.as_bytes())?;
             fs::create_dir(&inner)?;
             File::create_new(inner.join("a"))?.write_all(line.as_bytes())?;
             fs::hard_link(inner.join("a"), inner.join("b"))?;
@@ -113,13 +140,17 @@ fn kill_workers_during_calls(mib: u64) -> Result<()> {
             fs::remove_dir_all(&inner)?;
             expected += &line;
         }
+        let mut kept = vec![0; expected.len()];
+        unnamed.sync_all()?;
+        unnamed.read_exact_at(&mut kept, 0)?;
+        ensure!(kept == expected.as_bytes());
         Ok(expected)
     };
     std::thread::scope(|scope| {
         let programs = ["old", "new"].map(|name| (name, scope.spawn(move || work(name))));
         let mount = Supervised {
-            supervisor,
-            place: place.clone(),
+            supervisor: process.pid(),
+            place: place.to_owned(),
         };
         let killed = (0..25).try_for_each(|round| {
             std::thread::sleep(std::time::Duration::from_millis(round * 7));
@@ -143,10 +174,7 @@ fn kill_workers_during_calls(mib: u64) -> Result<()> {
         up.sh("ls . new old")?,
         ".:\nnew\nold\n\nnew:\nlog\n\nold:\nlog\n"
     );
-    let has_failed = |line: &String| line.contains("cannot write the journal");
-    assert_eq!(process.stderr().iter().any(has_failed), mib == 0);
-    process.stop(MINUTE)?;
-    up.stop()
+    Ok(())
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::limits;
 use crate::partitions::layer::FIRST;
 use crate::retry::Backoff;
 use boomfs_io::Io;
-use boomfs_wire::{Ino, errno};
+use boomfs_wire::{Caller, Ino, errno};
 use std::sync::Arc;
 
 #[doc(hidden)]
@@ -44,6 +44,21 @@ impl Client {
             }
         }
         Ok(client)
+    }
+
+    /// Stops keeping the open files of the previous process alive, except those that this one has opened again.
+    pub fn release_inherited_opens(&self) {
+        for layers in self.router.all() {
+            layers.meta.session.state().renewals.release_inherited();
+        }
+    }
+
+    /// Finds the partition of an inode that only the previous process has seen. The numbers of a restricted certificate
+    /// do not show it.
+    pub async fn find_partition_of(&self, ino: Ino) {
+        if self.router.is_restricted && self.router.is_partitioned() {
+            let _ = self.getattr(&Caller::CHECKED, ino).await;
+        }
     }
 
     /// The client's journal.

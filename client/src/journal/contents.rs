@@ -89,8 +89,8 @@ pub struct Backlog {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Contents {
     pub partitions: BTreeMap<u32, Backlog>,
-    /// The results of the commands, and the offsets of the appends, whose requests may have no reply yet.
-    pub answers: BTreeMap<u64, Answer>,
+    /// The partitions and results of the commands, and the offsets of the appends, whose requests may have no reply yet.
+    pub answers: BTreeMap<u64, (u32, Answer)>,
     pub appends: BTreeMap<u64, u64>,
     pub handles: BTreeMap<u64, OpenHandle>,
     #[serde(skip)]
@@ -490,7 +490,7 @@ impl Contents {
                     backlog.grant(attr, 0, position);
                 }
                 self.answers
-                    .extend(call.map(|call| (call, operation.answer.clone())));
+                    .extend(call.map(|call| (call, (number, operation.answer.clone()))));
                 backlog.note_set_mtime(&operation.op);
                 let id = replaces.unwrap_or(position);
                 backlog.operations.insert(id, (*operation, Doubt::None));
@@ -521,7 +521,7 @@ impl Contents {
                     _ => {}
                 }
                 self.answers
-                    .extend(sent.mark.call.map(|call| (call, answer)));
+                    .extend(sent.mark.call.map(|call| (call, (number, answer))));
             }
             Change::Based {
                 attr,

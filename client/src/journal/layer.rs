@@ -195,6 +195,11 @@ impl Journal {
         Journal { shared, partition }
     }
 
+    /// A number that is higher for each process that opens the journal.
+    pub(crate) fn generation(&self) -> u64 {
+        self.shared.state.lock().segments.number()
+    }
+
     /// The partitions that have a session or a backlog.
     pub(crate) fn partitions(&self) -> Vec<u32> {
         let partitions = &self.shared.state.lock().contents.partitions;
@@ -362,15 +367,11 @@ impl Journal {
         }
     }
 
-    /// The result of the command that an earlier process has run for a request.
+    /// The result of the command that an earlier process has run for a request in this partition.
     pub(crate) fn answer_of(&self, call: u64) -> Option<Answer> {
-        self.shared
-            .state
-            .lock()
-            .contents
-            .answers
-            .get(&call)
-            .cloned()
+        let answers = &self.shared.state.lock().contents.answers;
+        let (partition, answer) = answers.get(&call)?;
+        (*partition == self.partition).then(|| answer.clone())
     }
 
     /// The offset at which an earlier process has appended for the current request.

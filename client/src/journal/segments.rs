@@ -233,6 +233,11 @@ impl Segments {
         self.active.is_some()
     }
 
+    /// The number of the current segment.
+    pub fn number(&self) -> u64 {
+        self.end.segment
+    }
+
     pub fn is_on_disk(&self) -> bool {
         self.is_writable() && Medium::of(self.end.segment) == Medium::Disk
     }

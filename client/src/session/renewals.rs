@@ -20,6 +20,8 @@ pub struct Renewals {
     pub renew_now: bool,
     count: u64,
     opened: HashMap<Ino, Opened>,
+    /// What an earlier process had open. It is listed until this one has taken it over.
+    inherited: Vec<Ino>,
     /// The inodes in the last renewal.
     listed: HashSet<Ino>,
     /// When the oldest unconfirmed renewal was sent.
@@ -29,6 +31,16 @@ pub struct Renewals {
 }
 
 impl Renewals {
+    /// Continues after an earlier process, which had a lower `generation`. The NameNode releases a file only for a
+    /// renewal with a higher number than the last one that has listed it.
+    pub(super) fn inherit(&mut self, generation: u64, open: Vec<Ino>) {
+        (self.count, self.inherited) = (generation << u32::BITS, open);
+    }
+
+    pub fn release_inherited(&mut self) {
+        self.inherited = Vec::new();
+    }
+
     pub fn note_renewal(&mut self, mono_ns: u64) {
         if !self.in_flight {
             self.sent_ns = Some(mono_ns);
@@ -100,7 +112,9 @@ impl Renewals {
     /// may have been unlinked without this client's knowledge.
     pub fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {
         let mut inodes: Vec<Ino> = self.opened.keys().copied().collect();
+        inodes.extend(&self.inherited);
         inodes.sort_unstable();
+        inodes.dedup();
         self.listed = inodes.iter().copied().collect();
         self.count += 1;
         let mut parts: Vec<&[Ino]> = inodes.chunks(each).collect();

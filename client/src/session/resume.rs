@@ -19,6 +19,8 @@ impl<H: Hooks> State<H> {
             self.acked = sent.keys().next().map_or(last_seq, |first| first - 1);
             let answered = (self.acked + 1..self.next_seq).filter(|seq| !sent.contains_key(seq));
             self.early = answered.collect();
+            let open = journal.handles().values().map(|one| one.ino).collect();
+            self.renewals.inherit(journal.generation(), open);
         }
         for (seq, sent) in sent {
             let mut command = Command::new(&sent.caller, sent.op, None);

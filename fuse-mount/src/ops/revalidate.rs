@@ -66,6 +66,12 @@ impl State {
             self.inodes
                 .with_size(ino, |size, _| size.resumed(ticket.thread));
         }
+        // Other requests are redirected to the right partition.
+        if let (Call::Open | Call::Setattr, [Some(ino), _]) = (ticket.call, ticket.inodes)
+            && !self.inodes.is_known(ino)
+        {
+            Box::pin(self.client.find_partition_of(ino)).await;
+        }
         if is_operation(ticket.call)
             && let Some(retry) = self.retry_of(ticket).await
         {
