@@ -79,7 +79,8 @@ impl FuseHandler {
         let file = self.state.files.get(handle.0).ok_or(Errno::EBADF)?;
         // It may have had locks that the journal lacks.
         let is_doubtful = file.is_inherited && self.state.client.journal().was_incomplete();
-        (!is_doubtful).then_some(file).ok_or(Errno::EIO)
+        let has_failed = is_doubtful || file.has_conflict;
+        (!has_failed).then_some(file).ok_or(Errno::EIO)
     }
 
     /// A directory that an earlier process has opened is opened again.

@@ -72,6 +72,8 @@ pub(crate) struct OpenFile {
     pub opener: u32,
     /// An earlier process of the mount has opened it.
     pub is_inherited: bool,
+    /// That process could not apply the file's writes.
+    pub has_conflict: bool,
     /// The process that opened it is in `/proc`.
     pub is_opener_visible: bool,
     pub reader: FileReader,

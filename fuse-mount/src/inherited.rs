@@ -67,11 +67,11 @@ impl State {
                 Err(_) => return,
             }
         };
-        let is_inherited = true;
         self.files.insert(
             number,
             OpenFile {
-                is_inherited,
+                is_inherited: true,
+                has_conflict: handle.has_conflict && opened.write,
                 ..file
             },
         );
@@ -89,6 +89,7 @@ impl State {
             flags: KEPT,
             uid: 0,
             thread: 0,
+            has_conflict: false,
         };
         // No request has this bit in its first ID.
         let number = ino.0 | RESENT;

@@ -664,6 +664,7 @@ fn a_successor_keeps_an_unlinked_file_for_as_long_as_it_is_open() -> Result<()> 
             flags: 0,
             uid: 0,
             thread: 0,
+            has_conflict: false,
         };
         first.note_open(ino);
         first.journal().set_handle(2, Some(handle));

@@ -251,9 +251,10 @@ fn a_conflict_is_kept_and_reported() -> Result<()> {
 import os
 files = [os.open('other/' + name, os.O_WRONLY) for name in ('shared', 'own')]
 for file in files: os.write(file, b'mine!')
-print('ready'); open('go').read()
-try: os.fsync(files[0])
-except OSError as error: print(error.errno)
+for step in 'ready', 'again':
+    print(step); open('go').read()
+    try: os.fsync(files[0])
+    except OSError as error: print(error.errno)
 os.write(files[1], b'!'); os.fsync(files[1])\"";
     let mut writer = Process::start("writer", &mut env.shell(script))?;
     writer.ready(MINUTE)?;
@@ -261,8 +262,15 @@ os.write(files[1], b'!'); os.fsync(files[1])\"";
     up.sh("echo theirs >shared")?;
     process.signal(Signal::CONT)?;
     sh(&env, "echo >go")?;
+    writer.line(MINUTE, |line| line == "again")?;
+    let conflicts = boomfs_fuse_mount::stats(&env.path("other"))?
+        .journal
+        .conflicts;
+    let (supervisor, place) = (process.pid(), env.path("other"));
+    Supervised { supervisor, place }.kill_worker()?;
+    sh(&env, "echo >go")?;
     ensure!(writer.wait(MINUTE)?.success(), "{:?}", writer.stderr());
-    assert_eq!(writer.stdout(), ["ready", "5"]);
+    assert_eq!(writer.stdout(), ["ready", "5", "again", "5"]);
     assert_eq!(up.sh("cat shared own")?, "theirs\nmine!!");
     eventually(MINUTE, "the list", || {
         up.sh("grep 'another client' lost+found/*/operations.txt")
@@ -279,12 +287,7 @@ os.write(files[1], b'!'); os.fsync(files[1])\"";
         up.sh("boomfs fsck")?
             .contains("holds changes that a mount could not apply")
     );
-    assert_eq!(
-        boomfs_fuse_mount::stats(&env.path("other"))?
-            .journal
-            .conflicts,
-        1
-    );
+    assert_eq!(conflicts, 1);
     up.sh("rm -r lost+found/*")?;
     assert_eq!(up.status()?["healthy"], true);
     process.stop(MINUTE)?;

@@ -22,16 +22,20 @@ impl Files {
         self.locks.inherit(!keeps_locks);
         let (files, closings) = (Arc::clone(self), Arc::clone(&self.closings));
         let pause = meta.pause_delegations(Ino::ROOT);
+        let mut written = Vec::new();
+        // A flush for another client must wait for all of them, also while they are being loaded.
         for (ino, file) in meta.journal.read(|saved| saved.files.clone()) {
-            if !file.has_writes() {
-                meta.release_inherited_lease(ino);
-                continue;
+            match file.has_writes() {
+                true => written.push((ino, file, closings.adopt(ino))),
+                false => meta.release_inherited_lease(ino),
             }
+        }
+        for (ino, file, closing) in written {
             let caller = &file.caller.clone().unwrap_or(Caller::CHECKED);
             let (opens, epoch) = (Arc::default(), meta.session.epoch());
             let writer = Arc::new(Writer::new(&self.blocks, caller, &opens, &file.attr, epoch));
             writer.inherit(&file).await;
-            let (slot, closing) = (self.table.slot(ino), closings.adopt(ino));
+            let slot = self.table.slot(ino);
             slot.enter(&writer);
             boomfs_io::spawn(async move {
                 if slot.retire(&writer).await.is_err() && writer.is_retrying() {

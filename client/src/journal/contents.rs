@@ -581,6 +581,8 @@ impl Contents {
             Change::Conflict { owner, text, file } => {
                 if let Some(ino) = file {
                     backlog.forget_unsynced(ino, usage);
+                    let open = self.handles.values_mut().filter(|open| open.ino == ino);
+                    open.for_each(|open| open.has_conflict = true);
                 }
                 let file = file
                     .and_then(|ino| backlog.files.get_mut(&ino))

@@ -89,6 +89,8 @@ pub struct OpenHandle {
     pub uid: u32,
     /// The thread that did.
     pub thread: u32,
+    /// Writes to the file have become a conflict while it was open.
+    pub has_conflict: bool,
 }
 
 /// A range that a process has locked through a handle.

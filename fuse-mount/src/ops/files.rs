@@ -72,6 +72,7 @@ impl State {
             flags: file.opened.flags,
             uid,
             thread: file.opener,
+            has_conflict: false,
         };
         let number = ticket.number();
         self.client.journal().set_handle(number, Some(handle));
@@ -101,6 +102,7 @@ impl State {
                 may_read_cache: false.into(),
                 opener: thread,
                 is_inherited: false,
+                has_conflict: false,
                 is_opener_visible: crate::procfs::is_visible(thread),
                 reader,
                 writer: OnceCell::new(),
