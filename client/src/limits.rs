@@ -128,7 +128,9 @@ pub const CLOSING_BYTES: u64 = 1 << 20;
 pub const COMMIT_AGE: Duration = Duration::from_secs(120);
 /// The size of the journal, and the number of writes in it, at which further writes wait.
 pub const JOURNAL_BYTES: u64 = 1 << 30;
-pub const JOURNAL_WRITES: usize = 1 << 20;
+pub const JOURNAL_WRITES: u64 = 1 << 20;
+/// The size from which its writes are committed and synced early. A stream then reuses the same memory for the page cache.
+pub const JOURNAL_FILLING: u64 = 48 << 20;
 /// The size at which they wait if its disk is almost full.
 pub const JOURNAL_MIN_BYTES: u64 = 8 << 20;
 /// The size of one of its segments.

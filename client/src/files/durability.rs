@@ -48,7 +48,9 @@ impl Durability {
         if journal.path().is_some() {
             boomfs_io::spawn(async move {
                 while own.files.strong_count() > 0 {
-                    io.sleep(limits::MAINTENANCE_INTERVAL).await;
+                    io.sleep(limits::RECLAIM_INTERVAL).await;
+                    let rest = limits::MAINTENANCE_INTERVAL - limits::RECLAIM_INTERVAL;
+                    let _ = io.timeout(rest, journal.wait_until_filling()).await;
                     own.check(journal.is_filling()).await;
                 }
             });

@@ -35,6 +35,8 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when space is freed.
     freed: Notify,
+    /// Notified by a write that finds the journal filling.
+    filling: Notify,
 }
 
 #[derive(Default)]
@@ -132,15 +134,23 @@ impl State {
         share.clamp(limits::JOURNAL_MIN_BYTES, limits::JOURNAL_BYTES)
     }
 
-    /// In eighths of the limit.
-    fn fill_level(&self) -> u64 {
+    /// Whether the writes take this part of the limits, or so many bytes.
+    fn has_reached(&self, part: u64, bytes: u64) -> bool {
         let usage = &self.contents.usage;
         let on_disk = match usage.segments.is_empty() {
             true => 0,
             false => self.segments.bytes(),
         };
-        let by_size = 8 * (on_disk + usage.memory_bytes) / self.capacity();
-        by_size.max((8 * usage.writes / limits::JOURNAL_WRITES) as u64)
+        on_disk + usage.memory_bytes >= bytes.min(self.capacity() / part)
+            || usage.writes as u64 >= limits::JOURNAL_WRITES / part
+    }
+
+    fn is_filling(&self) -> bool {
+        self.has_reached(4, limits::JOURNAL_FILLING)
+    }
+
+    fn is_full(&self) -> bool {
+        self.has_reached(1, limits::JOURNAL_BYTES)
     }
 }
 
@@ -303,6 +313,9 @@ impl Journal {
         let is_safe = !state.has_failed;
         state.contents.apply(write, position, in_memory);
         state.flush();
+        if state.is_filling() {
+            self.shared.filling.notify_waiters();
+        }
         (position, is_safe)
     }
 
@@ -337,14 +350,19 @@ impl Journal {
 
     /// Whether writes should be stored early, to keep the journal from filling.
     pub(crate) fn is_filling(&self) -> bool {
-        self.is_enabled() && self.shared.state.lock().fill_level() >= 2
+        self.is_enabled() && self.shared.state.lock().is_filling()
+    }
+
+    /// Waits for the next write after which [`Journal::is_filling`].
+    pub(crate) async fn wait_until_filling(&self) {
+        self.shared.filling.notified().await;
     }
 
     /// Waits while the journal is full.
     pub(crate) async fn wait_for_space(&self) {
         while self.is_enabled() {
             let freed = self.shared.freed.notified();
-            if self.shared.state.lock().fill_level() < 8 {
+            if !self.shared.state.lock().is_full() {
                 return;
             }
             freed.await;
