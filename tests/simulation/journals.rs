@@ -171,6 +171,7 @@ struct Machine<'a> {
     killed: Notify,
     /// The journal has been unwritable, so a call that a kill interrupts may take effect twice if it is repeated.
     was_full: Cell<bool>,
+    was_disturbed: Cell<bool>,
     is_over: Cell<bool>,
     /// The number of the program's current round, and its directory.
     round: Cell<(u64, Ino)>,
@@ -344,11 +345,19 @@ impl Machine<'_> {
     }
 
     async fn disturb_servers(&self, fate: &Io) -> Result<()> {
-        let mut now_ms = 0;
+        let (mut now_ms, is_first) = (0, !self.was_disturbed.replace(true));
         for TimedFault { at_ms, fault } in plan(fate, NAMENODES, DATANODES, 2_000, DRIFT) {
             fate.sleep(Duration::from_millis(at_ms - now_ms)).await;
             now_ms = at_ms;
-            self.group.inject(fault);
+            // A group can replace only one NameNode.
+            if is_first
+                || !matches!(
+                    fault,
+                    Fault::LoseDisk(_) | Fault::Rejoin(_) | Fault::Rot(..)
+                )
+            {
+                self.group.inject(fault);
+            }
             if fate.random_u64().is_multiple_of(8) {
                 self.killed.notify_one();
             }
@@ -426,6 +435,7 @@ async fn run(world: &World, has_journal: bool) -> Result<usize> {
         has_journal,
         killed: Notify::new(),
         was_full: Cell::new(false),
+        was_disturbed: Cell::new(false),
         is_over: Cell::new(false),
         round: Cell::new((0, work)),
     };
@@ -563,7 +573,21 @@ fn writes_that_all_datanodes_have_lost_are_stored_again() -> Result<()> {
         let (mut expected, fate) = (Files::new(), world.node("fate"));
         let log = call(Call::Create(in_root("log"))).await?;
         call(Call::Append(log, record("old", 0))).await?;
+        let sparse = call(Call::Create(in_root("sparse"))).await?;
+        let mut write = async |number| {
+            call(Call::Write(
+                sparse,
+                2 * RECORD as u64 * number,
+                record("any", number),
+            ))
+            .await
+        };
+        write(0).await?;
         fate.sleep(Duration::from_secs(20)).await;
+        write(1).await?;
+        write(2).await?;
+        let records = [0, 1, 2].map(|number| record("any", number).to_vec());
+        expected.insert("/sparse".into(), records.join(&[0; RECORD][..]).into());
         call(Call::Append(log, record("new", 1))).await?;
         expected.insert(
             "/log".into(),

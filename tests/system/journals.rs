@@ -232,7 +232,10 @@ fn a_journal_starts_once_its_disk_becomes_writable() -> Result<()> {
     drop(log);
     ensure!(has_failed()?);
     sh(&env, "mount -o remount,rw disk")?;
-    eventually(MINUTE, "a journal", || Ok(ensure!(!has_failed()?)))?;
+    eventually(MINUTE, "a journal", || {
+        ensure!(!has_failed()?);
+        Ok(())
+    })?;
     assert_eq!(up.sh("cat log")?, "before after");
     process.stop(MINUTE)?;
     assert_eq!(sh(&env, "ls disk")?, "");

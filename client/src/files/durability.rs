@@ -11,37 +11,22 @@ use crate::limits;
 use crate::retry::nanos;
 use boomfs_wire::{Caller, Ino, LocatedBlock};
 use futures_util::stream::{self, StreamExt};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// Checks a partition's files for as long as they exist.
 pub struct Durability {
     files: Weak<Files>,
-    checks: tokio::sync::Mutex<Checks>,
-}
-
-struct Checks {
     /// When each file is checked next, monotonic ns.
-    due_ns: BTreeMap<Ino, u64>,
-    /// The files whose blocks this process has not written, or that have failed a check. They must be located.
-    doubted: BTreeSet<Ino>,
+    due_ns: tokio::sync::Mutex<BTreeMap<Ino, u64>>,
 }
 
 impl Durability {
     pub fn start(files: &Arc<Files>) -> Arc<Durability> {
         let (journal, io) = (files.meta.journal.clone(), files.meta.io.clone());
-        let doubted = journal.read(|saved| {
-            saved
-                .unsynced
-                .keys()
-                .chain(saved.files.keys())
-                .copied()
-                .collect()
-        });
-        let due_ns = BTreeMap::new();
         let durability = Arc::new(Durability {
             files: Arc::downgrade(files),
-            checks: Checks { due_ns, doubted }.into(),
+            due_ns: tokio::sync::Mutex::default(),
         });
         let own = Arc::clone(&durability);
         // Only a journal on disk keeps committed writes.
@@ -60,15 +45,15 @@ impl Durability {
 
     /// Runs a round of checks. With `is_urgent`, all files are synced now.
     pub async fn check(&self, is_urgent: bool) {
-        let mut checks = self.checks.lock().await;
+        let mut due_ns = self.due_ns.lock().await;
         if let Some(files) = self.files.upgrade() {
-            files.check_files(&mut checks, is_urgent).await;
+            files.check_files(&mut due_ns, is_urgent).await;
         }
     }
 }
 
 impl Files {
-    async fn check_files(self: &Arc<Self>, checks: &mut Checks, is_urgent: bool) {
+    async fn check_files(self: &Arc<Self>, schedule: &mut BTreeMap<Ino, u64>, is_urgent: bool) {
         let (journal, now_ns) = (&self.meta.journal, self.meta.io.mono_ns());
         let files: BTreeMap<Ino, Position> = journal.read(|saved| {
             saved
@@ -77,19 +62,22 @@ impl Files {
                 .map(|(ino, file)| (*ino, file.last))
                 .collect()
         });
-        checks.due_ns.retain(|ino, _| files.contains_key(ino));
-        journal.read(|saved| {
-            checks
-                .doubted
-                .retain(|ino| files.contains_key(ino) || saved.files.contains_key(ino))
-        });
+        schedule.retain(|ino, _| files.contains_key(ino));
+        let is_doubted = |ino| {
+            journal.read(|saved| {
+                saved
+                    .unsynced
+                    .get(&ino)
+                    .is_some_and(|kept| kept.must_locate)
+            })
+        };
         // By then, the sync of closed files has usually confirmed them.
         let next_ns = now_ns + nanos(limits::UNSYNCED_AGE + limits::MAINTENANCE_INTERVAL);
         let mut due = Vec::new();
         for (ino, last) in files {
             let blocks = self.unsynced_blocks(ino);
-            let due_ns = checks.due_ns.entry(ino).or_insert(next_ns);
-            if blocks.is_empty() && !checks.doubted.contains(&ino) {
+            let due_ns = schedule.entry(ino).or_insert(next_ns);
+            if blocks.is_empty() && !is_doubted(ino) {
                 journal.note(Change::Synced(ino, last));
             } else if is_urgent || *due_ns <= now_ns {
                 *due_ns = next_ns;
@@ -103,14 +91,12 @@ impl Files {
         let mut checking = Vec::new();
         for (ino, last, blocks) in due {
             if !blocks.iter().all(is_on_disk) {
-                checks.doubted.insert(ino);
+                journal.note_failed_sync(ino);
             }
-            checking.push(self.check_file(ino, last, checks.doubted.contains(&ino)));
+            checking.push(self.check_file(ino, last, is_doubted(ino)));
         }
         let checked = stream::iter(checking).buffer_unordered(limits::PARALLEL_FLUSHES);
-        for ino in checked.collect::<Vec<_>>().await.into_iter().flatten() {
-            checks.doubted.remove(&ino);
-        }
+        checked.count().await;
         journal.flush();
     }
 

@@ -54,6 +54,11 @@ pub struct LeasedFile {
     pub keeps_mtime: bool,
     /// Added to the offsets of the writes. Appends move when another client has appended first.
     pub shift: i64,
+    /// From this offset on, the unsynced writes are all the data that the file has.
+    sole_from: u64,
+    /// Another process has sent the writes, or their sync has failed. Only locating their blocks can confirm them.
+    #[serde(skip)]
+    pub must_locate: bool,
     /// The files that were locked during the writes.
     pub locks: BTreeSet<Ino>,
     #[serde(skip)]
@@ -141,6 +146,8 @@ impl LeasedFile {
             wrote_ns: 0,
             keeps_mtime: false,
             shift: 0,
+            sole_from: 0,
+            must_locate: false,
             locks: BTreeSet::new(),
             extents: VecDeque::new(),
         }
@@ -165,7 +172,7 @@ impl LeasedFile {
         start.unwrap_or(0)..self.ranges().map(|range| range.end).max().unwrap_or(0)
     }
 
-    /// The lowest offset from which the writes cover every byte up to the end of `attr`.
+    /// The lowest offset from which the writes restore the file up to the end of `attr`, with its holes.
     pub fn covered_from(&self) -> u64 {
         let mut ranges = Vec::from_iter(self.ranges());
         ranges.sort_by_key(|range| std::cmp::Reverse(range.end));
@@ -176,7 +183,11 @@ impl LeasedFile {
                 from
             }
         };
-        ranges.into_iter().fold(self.attr.size, extend)
+        let from = match self.span().end >= self.attr.size {
+            true => self.attr.size.min(self.sole_from),
+            false => self.attr.size,
+        };
+        ranges.into_iter().fold(from, extend)
     }
 
     fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
@@ -204,6 +215,8 @@ impl LeasedFile {
     fn drop_through(&mut self, last: Position, usage: &mut Usage) {
         self.stored = self.stored.max(last);
         while let Some(extent) = self.extents.pop_front_if(|first| first.position <= last) {
+            let end = self.offset_of(&extent) + u64::from(extent.length);
+            self.sole_from = self.sole_from.max(end);
             usage.remove(&extent);
         }
         if !self.has_writes() {
@@ -236,7 +249,7 @@ impl Backlog {
     }
 
     /// Moves a file's writes up to `last` to the unsynced ones. Those in memory are dropped instead.
-    fn committed(&mut self, attr: &Attr, last: Position, usage: &mut Usage) {
+    fn committed(&mut self, attr: &Attr, old_size: u64, last: Position, usage: &mut Usage) {
         let Some(file) = self.files.get_mut(&attr.ino) else {
             return;
         };
@@ -250,9 +263,11 @@ impl Backlog {
         if is_on_disk && count > 0 {
             let fresh = || LeasedFile {
                 shift: file.shift,
+                sole_from: old_size.max(file.sole_from),
                 ..LeasedFile::new(attr, file.stored)
             };
             let kept = self.unsynced.entry(attr.ino).or_insert_with(fresh);
+            kept.must_locate |= std::mem::take(&mut file.must_locate);
             kept.extents.extend(file.extents.drain(..count));
             (kept.last, kept.wrote_ns) = (last, file.wrote_ns);
             kept.caller.clone_from(&file.caller);
@@ -282,7 +297,9 @@ impl Backlog {
                 kept.attr.clone_from(attr);
             }
             Op::SetAttr { mtime: Some(_), .. } => kept.attr.mtime_ns = attr.mtime_ns,
-            Op::AcquireLease { .. } if attr.mtime_ns != kept.attr.mtime_ns => {
+            Op::AcquireLease { .. }
+                if attr.mtime_ns != kept.attr.mtime_ns || attr.size > kept.attr.size =>
+            {
                 kept.suspect(Doubt::MayConflict)
             }
             _ => {}
@@ -353,11 +370,12 @@ impl Backlog {
         };
         match &sent.op {
             Op::Commit { release, .. } | Op::CommitSparse { release, .. } => {
+                let old_size = file.attr.size;
                 if attr.contents >= file.attr.contents || attr.size != file.attr.size {
                     file.attr.clone_from(attr);
                 }
                 if let Some(last) = sent.mark.stores {
-                    self.committed(attr, last, usage);
+                    self.committed(attr, old_size, last, usage);
                 }
                 if *release {
                     self.release(attr.ino, seq);
@@ -505,6 +523,13 @@ impl Contents {
                 if sent.mark.operation.is_none() {
                     backlog.note_set_mtime(&sent.op);
                 }
+                // The journal does not have copied data.
+                if let Op::CopyBlock { ino, .. } = sent.op {
+                    let both = [&mut backlog.files, &mut backlog.unsynced];
+                    for file in both.into_iter().filter_map(|all| all.get_mut(&ino)) {
+                        file.sole_from = u64::MAX;
+                    }
+                }
                 backlog.last_seq = seq;
                 backlog.sent.insert(seq, *sent);
             }
@@ -558,6 +583,7 @@ impl Contents {
             }
             Change::Synced(ino, last) => {
                 if let Some(kept) = backlog.unsynced.get_mut(&ino) {
+                    kept.must_locate = false;
                     kept.drop_through(last, usage);
                     if !kept.has_writes() {
                         backlog.unsynced.remove(&ino);

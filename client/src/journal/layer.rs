@@ -169,7 +169,15 @@ impl Journal {
         };
         let loaded = Segments::load(directory).await;
         let what = || format!("read the journal in {}", path.display());
-        let (segments, contents) = loaded.map_err(|why| Error::data(errno::EIO, what(), why))?;
+        let (segments, mut contents) =
+            loaded.map_err(|why| Error::data(errno::EIO, what(), why))?;
+        for backlog in contents.partitions.values_mut() {
+            let files = backlog
+                .files
+                .values_mut()
+                .chain(backlog.unsynced.values_mut());
+            files.for_each(|file| file.must_locate = true);
+        }
         let journal = Journal::default();
         journal.enable();
         {
@@ -233,6 +241,15 @@ impl Journal {
     pub(crate) fn has_writes(&self, ino: Ino) -> bool {
         self.is_enabled()
             && self.read(|one| one.files.get(&ino).is_some_and(LeasedFile::has_writes))
+    }
+
+    /// Notes that no replica has confirmed a file's committed writes.
+    pub(crate) fn note_failed_sync(&self, ino: Ino) {
+        let partitions = &mut self.shared.state.lock().contents.partitions;
+        let backlog = partitions.entry(self.partition).or_default();
+        if let Some(kept) = backlog.unsynced.get_mut(&ino) {
+            kept.must_locate = true;
+        }
     }
 
     /// Whether writes in any partition that were made under a lock on this file are not stored.

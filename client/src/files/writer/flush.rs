@@ -90,7 +90,15 @@ impl Writer {
         synced.and(committed)?;
         // The sender lock has kept later writes from being committed.
         if let Some(journal) = &self.journal
-            && let Some(last) = journal.read(|saved| Some(saved.unsynced.get(&self.ino)?.last))
+            && let Some(last) = journal.read(|saved| {
+                Some(
+                    saved
+                        .unsynced
+                        .get(&self.ino)
+                        .filter(|kept| !kept.must_locate)?
+                        .last,
+                )
+            })
         {
             journal.note(Change::Synced(self.ino, last));
         }
