@@ -621,6 +621,7 @@ impl State {
                 })
             }
             ReadOp::StatFs | ReadOp::ReclaimSpace => Ok(Answer::StatFs(StatFs {
+                capacity: self.nodes.len() as u64 * (1 << 30),
                 free: self.nodes.values().filter(|node| !node.full).count() as u64 * (1 << 30),
                 replication: 3,
                 block_size: 4096,
