@@ -82,7 +82,9 @@ impl NameLog {
                 _ => start = end,
             }
         }
-        file.set_len(end)?;
+        if end < file.metadata()?.len() {
+            file.set_len(end)?;
+        }
         let log = NameLog {
             file,
             lifetime,
@@ -119,8 +121,8 @@ impl NameLog {
     }
 
     fn discard_before(&self, start: u64) -> io::Result<()> {
-        self.file.write_all_at(&start.to_le_bytes(), 0)?;
         if start > HEADER {
+            self.file.write_all_at(&start.to_le_bytes(), 0)?;
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             rustix::fs::fallocate(&self.file, punch, HEADER, start - HEADER)?;
         }
