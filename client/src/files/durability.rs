@@ -114,13 +114,13 @@ impl Files {
         blocks.into_values().collect()
     }
 
-    /// Returns the file if its writes up to `last` are durable.
+    /// Drops a file's writes up to `last` from the journal if they are durable. Returns `None` if they stay.
     async fn check_file(
         self: &Arc<Self>,
         ino: Ino,
         last: Position,
         is_doubted: bool,
-    ) -> Option<Ino> {
+    ) -> Option<()> {
         let journal = &self.meta.journal;
         // Only the writer can tell whether a replica has discarded an overwrite.
         if let Some((slot, writer)) = self.table.writer(ino)
@@ -143,7 +143,7 @@ impl Files {
             }
         }
         journal.note(Change::Synced(ino, last));
-        Some(ino)
+        Some(())
     }
 
     async fn store_again(self: &Arc<Self>, caller: &Caller, ino: Ino) -> Result<(), Error> {
