@@ -294,7 +294,7 @@ impl Store {
 
 async fn sync_one(replica: Res<Arc<Replica>>, wanted: ReplicaInfo) -> Res<()> {
     let replica = replica?;
-    if !replica.is_as_good(wanted.generation, wanted.length) {
+    if !replica.contains(wanted.generation, wanted.length) {
         let why = format!(
             "block {}: the replica is stale or lost bytes in a crash",
             wanted.block

@@ -98,6 +98,8 @@ struct Meta {
     syncs_overwrite: bool,
     /// The bytes whose values have changed since startup.
     changed: Option<Box<Changed>>,
+    /// It has been truncated since startup.
+    was_truncated: bool,
     /// The generation of the last write since startup.
     written: Option<Generation>,
     /// The time of the oldest unflushed write, in monotonic ns.
@@ -200,6 +202,7 @@ impl Replica {
                 overwritten: false,
                 syncs_overwrite: false,
                 changed: None,
+                was_truncated: false,
                 written: None,
                 dirty_since: None,
                 lsn: 0,
@@ -328,6 +331,14 @@ impl Replica {
     pub fn is_as_good(&self, generation: Generation, length: u64) -> bool {
         let m = lock(&self.meta);
         (m.generation, m.length) >= (generation, length)
+    }
+
+    /// Whether it has the bytes of this version that no truncation has removed. A crash can keep a newer generation, and
+    /// lose data that was written before it.
+    pub fn contains(&self, generation: Generation, length: u64) -> bool {
+        let m = lock(&self.meta);
+        let is_cut_off = m.generation > generation && m.was_truncated;
+        m.generation >= generation && m.length >= length || is_cut_off
     }
 
     /// The reason the replica is marked bad, if it is.

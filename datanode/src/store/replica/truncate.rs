@@ -56,6 +56,7 @@ impl Replica {
             let charged = m.footprint();
             m.generation = generation;
             m.lsn = lsn;
+            m.was_truncated |= length < m.length;
             m.length = length;
             m.logged = m.logged.min(length);
             m.synced = m.synced.min(length);

@@ -117,6 +117,26 @@ fn a_newer_generation_fences_the_older() {
 }
 
 #[test]
+fn only_a_truncation_excuses_missing_bytes_in_a_sync() {
+    on_both(async |io, data| {
+        let store = try_open_with(&io, &data, 0).await.unwrap().store;
+        let first = new_block(&store, 1, 1, SIZE).await.unwrap();
+        write(&first, 0, &pattern(5000, 1)).await.unwrap();
+        let wanted = ReplicaInfo {
+            block: BlockId(1),
+            generation: Generation(1),
+            length: 6000,
+        };
+        for (generation, length, failures) in [(2, 5000, 1), (3, 4500, 0)] {
+            let existing = Some((Generation(1), length));
+            let opening = store.open_block(BlockId(1), Generation(generation), existing, SIZE);
+            opening.await.unwrap();
+            assert_eq!(store.sync(&[wanted]).await.len(), failures);
+        }
+    });
+}
+
+#[test]
 fn small_synced_writes_cost_one_sync_of_the_journal_each_and_share_it() {
     let world = World::new(3);
     world.run(async {
