@@ -38,6 +38,34 @@ fn a_command_that_was_sent_before_the_reclaim_cannot_run_after_it() {
 }
 
 #[test]
+fn a_command_that_follows_the_expiry_in_its_batch_counts_as_not_run() {
+    for preceding in [0, 1] {
+        let (mut c, a) = writer();
+        let mut entry = |seq| {
+            let (_, request) = c.request(&a, seq, 1, &mkdir(1, &format!("d{seq}")));
+            let mut values = request.values();
+            values.remove(1);
+            list(values)
+        };
+        let mut entries = vec![entry(2), entry(3)];
+        let expire = [
+            none(),
+            s("expire"),
+            i(a.session),
+            none(),
+            list([s("timeout")]),
+        ];
+        entries.insert(preceding, list(vec![i(0); 6].into_iter().chain(expire)));
+        c.decide(list([i(c.wall), list(entries)]));
+        let (temporary, last_run) = (&mut c.client("t"), 1 + preceding as i64);
+        let reply = c.ok(temporary, reclaim(&c, &a, last_run, 3));
+        assert_eq!(reply[1], list([i(last_run + 1), none(), none(), b(false)]));
+        assert_eq!(c.lookup(1, "d2", false).is_ok(), preceding == 1);
+        assert!(c.lookup(1, "d3", false).is_err());
+    }
+}
+
+#[test]
 fn another_certificate_cannot_reclaim_a_session() {
     let mut c = Driver::new(3);
     c.arrival += 1;
