@@ -302,7 +302,7 @@ def main() -> None:
         os.setuid(nobody)
     os.chdir(dirs[0])
     os.environ.clear()
-    os.environ.update(HOME=state, PATH="/usr/sbin:/usr/bin")
+    os.environ.update(HOME=state, TMPDIR=state, PATH="/usr/sbin:/usr/bin")
     workload = kind(Path(state), [Path(path) for path in dirs])
     {"run": workload.run, "verify": workload.verify}[action]()
 

@@ -211,7 +211,7 @@ fn run(faults: &[Fault], duration: Duration, hogs: usize) -> Result<()> {
             .script(script)
             .map(|said| said.stdout)
             .unwrap_or_default();
-        format!("{:#?}\n{stats}", mounts.each_ref().map(Process::stderr))
+        format!("{stats}\n{:#?}", mounts.each_ref().map(Process::stderr))
     })?;
     println!(
         "{:.0?}: {:?}",
