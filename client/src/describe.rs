@@ -92,6 +92,8 @@ impl Subject {
             ReadOp::Xattrs { ino } => Subject::ino("read extended attributes", *ino),
             ReadOp::StatFs => Subject::bare("statfs"),
             ReadOp::Locate { ino, .. } => Subject::ino("locate blocks", *ino),
+            ReadOp::EffectiveQuota { ino } => Subject::ino("read the quota", *ino),
+            ReadOp::LastLoss { ino } => Subject::ino("read the losses", *ino),
             ReadOp::Status => Subject::bare("status"),
             other => Subject::bare(variant_name(other)),
         }

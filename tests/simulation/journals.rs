@@ -2,14 +2,15 @@
 
 #[path = "journals/mount.rs"]
 mod mount;
+#[path = "journals/scenarios.rs"]
+mod scenarios;
 
-use crate::cluster::{Cluster, NAMENODE, load_snapshot, until};
 use crate::faults::{DRIFT, Fault, TimedFault, plan};
 use crate::group::Group;
 use crate::paths::{ROOT, child, in_root};
 use crate::seeds::{first, number, scaled};
-use anyhow::{Context, Result, ensure};
-use boomfs_client::{Client, Config, CreateFile, Ino, Kind, OpenHandle};
+use anyhow::{Context, Result, bail, ensure};
+use boomfs_client::{Client, Config, CreateFile, Ino, Kind};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -68,9 +69,15 @@ struct Acknowledged {
     appended: Vec<Bytes>,
     /// The records in `/work/table`, by offset.
     written: BTreeMap<usize, Bytes>,
+    /// The last record at each offset of `/work/ring`, which is overwritten and synced like the log of a database.
+    overwritten: BTreeMap<usize, Bytes>,
 }
 
 impl Acknowledged {
+    fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.appended.is_empty() && self.written.is_empty()
+    }
+
     /// Returns the number of conflicts.
     fn check(&self, found: &Files, rival: &Acknowledged) -> Result<usize> {
         let conflicts = || {
@@ -90,10 +97,10 @@ impl Acknowledged {
                 .filter(|(path, _)| is_reported(path))
                 .map(|(_, data)| data)
         };
-        let data = |path| found.get(path).cloned().unwrap_or_default();
+        let data = |path: &str| found.get(path).cloned().unwrap_or_default();
         let (log, table) = (data("/work/log"), data("/work/table"));
-        let is_in_table =
-            |offset: usize, one: &[u8]| table.get(offset..offset + RECORD) == Some(one);
+        let is_at =
+            |data: &[u8], offset: usize, one: &[u8]| data.get(offset..offset + RECORD) == Some(one);
 
         for (path, data) in &self.files {
             let is_kept = || {
@@ -128,12 +135,14 @@ impl Acknowledged {
             .iter()
             .filter_map(|one| log.chunks(RECORD).position(|it| it == one));
         ensure!(places.is_sorted(), "the log is out of order");
-        for (offset, one) in &self.written {
-            let is_kept = || kept().any(|data| data.get(*offset..offset + RECORD) == Some(one));
-            ensure!(
-                is_in_table(*offset, one) || is_kept(),
-                "the table lacks {one:?}\n{list}"
-            );
+        for (name, records) in [("table", &self.written), ("ring", &self.overwritten)] {
+            let stored = data(&format!("/work/{name}"));
+            for (offset, one) in records {
+                ensure!(
+                    is_at(&stored, *offset, one) || kept().any(|it| is_at(it, *offset, one)),
+                    "the {name} lacks {one:?}\n{list}"
+                );
+            }
         }
         // The other client has synced its changes, so nothing may replace them.
         for (path, data) in rival
@@ -146,28 +155,32 @@ impl Acknowledged {
                 "the other client's {path} is lost\n{list}"
             );
         }
-        ensure!(rival.appended.iter().all(|one| count(&log, one) == 1));
+        for one in &rival.appended {
+            ensure!(count(&log, one) == 1, "{one:?} is not once in {log:?}");
+        }
         ensure!(
             rival
                 .written
                 .iter()
-                .all(|(offset, one)| is_in_table(*offset, one))
-        );
-        let is_alone =
-            rival.files.is_empty() && rival.appended.is_empty() && rival.written.is_empty();
-        ensure!(
-            !is_alone || conflicts().next().is_none(),
-            "conflicts without another client:\n{list}"
+                .all(|(offset, one)| is_at(&table, *offset, one))
         );
         Ok(list.lines().count())
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    AllFaults,
+    NoJournal,
+    /// Only outages that end about when the session expires. No call may fail.
+    ShortOutages,
 }
 
 /// The machine of the mount, on which a program runs.
 struct Machine<'a> {
     world: &'a World,
     group: &'a Group,
-    has_journal: bool,
+    mode: Mode,
     killed: Notify,
     /// The journal has been unwritable, so a call that a kill interrupts may take effect twice if it is repeated.
     was_full: Cell<bool>,
@@ -181,7 +194,8 @@ impl Machine<'_> {
     async fn start_worker(&self) -> Result<Worker> {
         loop {
             let config = Config::new(self.group.addrs(), "user");
-            match Worker::start(self.group.user("user")?, config, self.has_journal).await {
+            let has_journal = self.mode != Mode::NoJournal;
+            match Worker::start(self.group.user("user")?, config, has_journal).await {
                 Err(why) => self
                     .world
                     .note(&format!("the worker does not start: {why:#}")),
@@ -206,8 +220,10 @@ impl Machine<'_> {
                 }
             };
             self.world.note(&format!("{call:.100?}: {outcome:?}"));
-            if let Some(result) = outcome {
-                return Ok(result.ok());
+            match outcome {
+                Some(Err(why)) if self.mode == Mode::ShortOutages => bail!("{call:.100?}: {why}"),
+                Some(result) => return Ok(result.ok()),
+                None => {}
             }
             *worker = self.start_worker().await?;
             if self.was_full.get() {
@@ -222,6 +238,7 @@ impl Machine<'_> {
         worker: &mut Worker,
         work: Ino,
         [log, table]: [Ino; 2],
+        ring: Ino,
     ) -> Result<Acknowledged> {
         let (io, mut done, mut id) = (self.world.node("program"), Acknowledged::default(), 0);
         let mut call = async |call| self.call(worker, &mut id, call).await;
@@ -277,8 +294,19 @@ impl Machine<'_> {
                 None => _ = call(Call::Close(log)).await?,
             }
             match call(Call::Write(table, offset as u64, one.clone())).await? {
-                Some(_) => _ = done.written.insert(offset, one),
+                Some(_) => _ = done.written.insert(offset, one.clone()),
                 None => _ = call(Call::Close(table)).await?,
+            }
+            let offset = RECORD * (io.random_u64() % 3) as usize;
+            done.overwritten.remove(&offset);
+            match call(Call::Write(ring, offset as u64, one.clone())).await? {
+                Some(_) => _ = done.overwritten.insert(offset, one),
+                None => _ = call(Call::Close(ring)).await?,
+            }
+            match io.random_u64() % 8 {
+                0..3 => _ = call(Call::Sync(ring)).await?,
+                3 => _ = call(Call::Close(ring)).await?,
+                _ => {}
             }
             io.sleep(Duration::from_millis(io.random_u64() % 300)).await;
         }
@@ -301,6 +329,7 @@ impl Machine<'_> {
         for _ in 0..4 {
             pause(1_500).await;
             match fate.random_u64() % 7 {
+                _ if self.mode == Mode::ShortOutages => self.cut_off_briefly(&fate).await,
                 6 => {
                     for at in NAMENODES..NAMENODES + DATANODES {
                         self.group.inject(Fault::Crash(at, Unsynced::Random, 500));
@@ -342,6 +371,25 @@ impl Machine<'_> {
         pause(1_000).await;
         self.is_over.set(true);
         Ok(rival)
+    }
+
+    /// The NameNodes are as slow as on an overloaded machine, and may elect another leader meanwhile.
+    async fn cut_off_briefly(&self, fate: &Io) {
+        let below = |bound: u64| fate.random_u64() % bound;
+        let servers = 0..NAMENODES + DATANODES;
+        self.cut_off(servers.clone(), true);
+        (0..NAMENODES).for_each(|at| self.group.inject(Fault::SlowDisk(at, 300)));
+        let paused = below(NAMENODES as u64) as usize;
+        self.group.inject(Fault::Pause(paused, below(1_500)));
+        fate.sleep(Duration::from_millis(8_000 + below(5_000)))
+            .await;
+        self.cut_off(servers, false);
+        fate.sleep(Duration::from_secs(2)).await;
+        (0..NAMENODES).for_each(|at| self.group.inject(Fault::SlowDisk(at, 2)));
+        let round = self.round.get().0;
+        while self.round.get().0 < round + 2 {
+            fate.sleep(Duration::from_millis(100)).await;
+        }
     }
 
     async fn disturb_servers(&self, fate: &Io) -> Result<()> {
@@ -417,7 +465,7 @@ impl Machine<'_> {
 }
 
 /// Returns the number of conflicts.
-async fn run(world: &World, has_journal: bool) -> Result<usize> {
+async fn run(world: &World, mode: Mode) -> Result<usize> {
     let group = Group::start(world, NAMENODES, DATANODES).await?;
     let other = Client::connect(group.user("look")?, Config::new(group.addrs(), "look")).await?;
     let work = other.mkdir(&ROOT, &in_root("work"), 0o755).await?.ino;
@@ -429,10 +477,11 @@ async fn run(world: &World, has_journal: bool) -> Result<usize> {
         anyhow::Ok(other.create(&ROOT, &child(work, name), new).await?.ino)
     };
     let shared = [create("log").await?, create("table").await?];
+    let ring = create("ring").await?;
     let machine = Machine {
         world,
         group: &group,
-        has_journal,
+        mode,
         killed: Notify::new(),
         was_full: Cell::new(false),
         was_disturbed: Cell::new(false),
@@ -441,8 +490,8 @@ async fn run(world: &World, has_journal: bool) -> Result<usize> {
     };
     let mut worker = machine.start_worker().await?;
     let faults = machine.inject_faults(&other, shared, world.seed().is_multiple_of(2));
-    let (rival, done) =
-        tokio::try_join!(biased; faults, machine.run_program(&mut worker, work, shared))?;
+    let program = machine.run_program(&mut worker, work, shared, ring);
+    let (rival, done) = tokio::try_join!(biased; faults, program)?;
     // The supervisor dies too, and the next mount finds the journal.
     world.crash_with("user", Unsynced::Kept);
     let mut next = machine.start_worker().await?;
@@ -458,28 +507,41 @@ async fn run(world: &World, has_journal: bool) -> Result<usize> {
         done.appended.len() + done.files.len() > 0,
         "nothing was acknowledged"
     );
-    done.check(&read_all(&other).await?, &rival)
+    let conflicts = done.check(&read_all(&other).await?, &rival)?;
+    // A journal that lacks its end cannot tell its own later overwrites from those of another client.
+    let has_cause = !rival.is_empty() || machine.was_full.get() || other.status().await?.lost > 0;
+    ensure!(conflicts == 0 || has_cause, "conflicts without a cause");
+    Ok(conflicts)
 }
 
-fn simulate(seed: u64, has_journal: bool) -> Result<usize> {
+fn simulate(seed: u64, mode: Mode) -> Result<usize> {
     let world = World::new(seed);
-    let outcome = world.run(run(&world, has_journal));
+    let outcome = world.run(run(&world, mode));
     if std::env::var_os("BOOMFS_SIM_TRACE").is_some() {
         println!("{}", world.trace());
     }
     outcome.with_context(|| format!("with BOOMFS_SIM_SEED={seed}"))
 }
 
-#[test]
-fn every_acknowledged_operation_is_applied_or_kept_and_reported() -> Result<()> {
+fn simulate_seeds(count: u64, mode: Mode) -> Result<()> {
     let from = number("BOOMFS_SIM_SEED", 1)?;
-    let seeds = from..=from + number("BOOMFS_SIM_SEEDS", scaled(80)?)? - 1;
+    let seeds = from..=from + number("BOOMFS_SIM_SEEDS", scaled(count)?)? - 1;
     let fails = |seed| {
-        simulate(seed, true)
+        simulate(seed, mode)
             .inspect(|count| println!("{seed}: {count} conflicts"))
             .err()
     };
     first(seeds, fails).map_or(Ok(()), Err)
+}
+
+#[test]
+fn every_acknowledged_operation_is_applied_or_kept_and_reported() -> Result<()> {
+    simulate_seeds(120, Mode::AllFaults)
+}
+
+#[test]
+fn no_call_fails_in_a_short_outage() -> Result<()> {
+    simulate_seeds(60, Mode::ShortOutages)
 }
 
 #[test]
@@ -490,216 +552,10 @@ fn without_the_journal_acknowledged_operations_are_lost() {
             .any(|text| why.contains(text))
     };
     let loses = |seed| {
-        simulate(seed, false)
+        simulate(seed, Mode::NoJournal)
             .err()
             .map(|why| format!("{why:#}"))
             .filter(is_loss)
     };
     assert!(first(1..=4, loses).is_some());
-}
-
-/// Writes files during an outage, and loses the end of the journal in a reboot. Returns how many are stored whole.
-async fn reboot(world: &World, lost_bytes: usize) -> Result<usize> {
-    let cluster = Cluster::start(world, 3).await?;
-    let start = || {
-        Worker::start(
-            world.node("user"),
-            Config::new(vec![NAMENODE.to_owned()], "user"),
-            true,
-        )
-    };
-    let (mut worker, mut id) = (start().await?, 0..);
-    let client = worker.client.clone();
-    let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
-    let dir = call(Call::Mkdir(in_root("d"))).await?;
-    let servers = ["nn", "dn1", "dn2", "dn3"];
-    for number in 0..10 {
-        if number == 2 {
-            client.settle_closed().await?;
-            servers
-                .iter()
-                .for_each(|server| world.partition(server, "user", true));
-        }
-        let file = call(Call::Create(child(dir, number.to_string()))).await?;
-        call(Call::Write(file, 0, boomfs_io::pattern(number, 3_000))).await?;
-        call(Call::Close(file)).await?;
-    }
-    let mut disk = world.seen("user");
-    let (_, newest) = disk.iter_mut().max().context("there is no journal")?;
-    newest.truncate(newest.len().saturating_sub(lost_bytes));
-    // The rest of the sector has arbitrary bytes.
-    newest.extend(boomfs_io::pattern(1, lost_bytes % 200));
-    load_snapshot(world, "user", &disk).await?;
-    world.node("fate").sleep(Duration::from_secs(60)).await;
-    servers
-        .iter()
-        .for_each(|server| world.partition(server, "user", false));
-    let mut next = start().await?;
-    next.drain().await;
-    next.client.close().await?;
-    let found = read_all(&cluster.client("look").await?).await?;
-    let is_whole = |number: &u64| {
-        found.get(&format!("/d/{number}")) == Some(&boomfs_io::pattern(*number, 3_000))
-    };
-    let whole = (0..10).take_while(is_whole).count();
-    let rest = found.values().filter(|data| !data.is_empty()).count() - whole;
-    ensure!(rest == 0 && found.len() <= whole + 1, "{:?}", found.keys());
-    Ok(whole)
-}
-
-#[test]
-fn a_torn_journal_is_stored_up_to_the_tear() -> Result<()> {
-    // A file takes a little more than its 3,000 bytes.
-    for (lost_bytes, whole) in [(0, 10), (1_501, 9), (4_777, 8), (11_111, 6), (1 << 20, 2)] {
-        let world = World::new(lost_bytes as u64);
-        assert_eq!(
-            world.run(reboot(&world, lost_bytes))?,
-            whole,
-            "{lost_bytes} bytes were lost"
-        );
-    }
-    Ok(())
-}
-
-/// S2.
-#[test]
-fn writes_that_all_datanodes_have_lost_are_stored_again() -> Result<()> {
-    let test = async |world: &World, is_killed: bool| {
-        let mut cluster = Cluster::start(world, 3).await?;
-        let config = Config::new(vec![NAMENODE.to_owned()], "user");
-        let start = || Worker::start(world.node("user"), config.clone(), true);
-        let (mut worker, mut id) = (start().await?, 0..);
-        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
-        let (mut expected, fate) = (Files::new(), world.node("fate"));
-        let log = call(Call::Create(in_root("log"))).await?;
-        call(Call::Append(log, record("old", 0))).await?;
-        let sparse = call(Call::Create(in_root("sparse"))).await?;
-        let mut write = async |number| {
-            call(Call::Write(
-                sparse,
-                2 * RECORD as u64 * number,
-                record("any", number),
-            ))
-            .await
-        };
-        write(0).await?;
-        fate.sleep(Duration::from_secs(20)).await;
-        write(1).await?;
-        write(2).await?;
-        let records = [0, 1, 2].map(|number| record("any", number).to_vec());
-        expected.insert("/sparse".into(), records.join(&[0; RECORD][..]).into());
-        call(Call::Append(log, record("new", 1))).await?;
-        expected.insert(
-            "/log".into(),
-            [record("old", 0), record("new", 1)].concat().into(),
-        );
-        fate.sleep(Duration::from_secs(2)).await;
-        for length in [10, 200_000] {
-            let (file, data) = (
-                call(Call::Create(in_root(length.to_string()))).await?,
-                boomfs_io::pattern(1, length),
-            );
-            call(Call::Write(file, 0, data.clone())).await?;
-            call(Call::Close(file)).await?;
-            expected.insert(format!("/{length}"), data);
-        }
-        let other = cluster.client("look").await?;
-        let times = async || {
-            anyhow::Ok(
-                other
-                    .query("? r(Ino, Mtime) :- inode(Ino, Mtime: Mtime);", 9)
-                    .await?
-                    .rows,
-            )
-        };
-        let before = times().await?;
-        (1..=3).for_each(|number| cluster.crash_datanode_with(number, Unsynced::Lost));
-        if is_killed {
-            world.crash_with("user", Unsynced::Kept);
-            worker = start().await?;
-        }
-        fate.sleep(Duration::from_secs(20)).await;
-        for number in 1..=3 {
-            cluster.start_datanode(number).await?;
-        }
-        until(&fate, &other, "? missing(Block, Ino);", |rows| {
-            !rows.is_empty()
-        })
-        .await?;
-        fate.sleep(Duration::from_secs(90)).await;
-        ensure!(worker.client.journal().is_empty());
-        ensure!(read_all(&other).await? == expected);
-        assert_eq!((times().await?, other.status().await?.lost), (before, 0));
-        Ok(())
-    };
-    for is_killed in [false, true] {
-        let world = World::new(1);
-        world.run(test(&world, is_killed)).context(is_killed)?;
-    }
-    Ok(())
-}
-
-#[test]
-fn a_rename_that_waits_for_an_inherited_append_does_not_hold_it_up() -> Result<()> {
-    let world = World::new(1);
-    world.run(async {
-        let cluster = Cluster::start(&world, 3).await?;
-        let config = Config::new(vec![NAMENODE.to_owned()], "user");
-        let start = || Worker::start(world.node("user"), config.clone(), true);
-        let (mut worker, mut id) = (start().await?, 0..);
-        let client = worker.client.clone();
-        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
-        let dir = call(Call::Mkdir(in_root("d"))).await?;
-        let log = call(Call::Create(child(dir, "log"))).await?;
-        call(Call::Create(child(dir, "old"))).await?;
-        call(Call::Append(log, record("a", 0))).await?;
-        client.sync_all().await?;
-        world.partition("nn", "user", true);
-        call(Call::Append(log, record("a", 1))).await?;
-        call(Call::Mkdir(child(dir, "sub"))).await?;
-        call(Call::Rename(child(dir, "old"), child(dir, "new"))).await?;
-        world.crash_with("user", Unsynced::Kept);
-        world.reset("nn", "user");
-        world.partition("nn", "user", false);
-        let (mut next, fate) = (start().await?, world.node("fate"));
-        ensure!(
-            fate.timeout(Duration::from_secs(5), next.drain())
-                .await
-                .is_ok()
-        );
-        let found = read_all(&cluster.client("look").await?).await?;
-        ensure!(found.keys().eq(["/d/log", "/d/new"]) && found["/d/log"].len() == 2 * RECORD);
-        Ok(())
-    })
-}
-
-/// S17, S32.
-#[test]
-fn a_successor_keeps_an_unlinked_file_for_as_long_as_it_is_open() -> Result<()> {
-    let world = World::new(1);
-    world.run(async {
-        let cluster = Cluster::start(&world, 1).await?;
-        let config = Config::new(vec![NAMENODE.to_owned()], "user");
-        let start = || Worker::start(world.node("user"), config.clone(), true);
-        let (first, fate) = (start().await?.client, world.node("fate"));
-        let ino = first.tmpfile(&ROOT, Ino::ROOT, 0o644.into()).await?.ino;
-        let handle = OpenHandle {
-            ino,
-            flags: 0,
-            uid: 0,
-            thread: 0,
-            has_conflict: false,
-        };
-        first.note_open(ino);
-        first.journal().set_handle(2, Some(handle));
-        fate.sleep(Duration::from_secs(120)).await;
-        world.crash_with("user", Unsynced::Kept);
-        let (next, other) = (start().await?.client, cluster.client("look").await?);
-        fate.sleep(Duration::from_secs(20)).await;
-        other.getattr(&ROOT, ino).await?;
-        next.release_inherited_opens();
-        fate.sleep(Duration::from_secs(20)).await;
-        ensure!(other.getattr(&ROOT, ino).await.is_err());
-        Ok(())
-    })
 }

@@ -166,7 +166,7 @@ impl Blocks {
     }
 
     /// Stops tracking the blocks that no longer belong to the file, and removes them from `blocks`. Returns those that
-    /// have replicas on other DataNodes than they were written to, with these DataNodes.
+    /// have a newer generation, or replicas on other DataNodes than they were written to, with these DataNodes.
     async fn relocate(&self, ino: Ino, blocks: &mut Unsynced) -> Vec<LocatedBlock> {
         let (mut removed, mut moved) = (Unsynced::new(), Vec::new());
         for (start, at) in &*blocks {
@@ -183,6 +183,10 @@ impl Blocks {
                 removed.insert(*start, at.clone());
                 continue;
             };
+            if current.generation > at.generation {
+                moved.push(current.clone());
+                continue;
+            }
             let mut nodes = current.nodes.clone();
             nodes.retain(|node| !at.nodes.contains(node));
             if !nodes.is_empty() {
@@ -191,6 +195,10 @@ impl Blocks {
                     ..at.clone()
                 });
             }
+        }
+        if !removed.is_empty() {
+            // The NameNode also removes a block that every replica has lost.
+            self.meta.journal.note_failed_sync(ino);
         }
         self.closed.lock().forget(ino, &removed);
         blocks.retain(|start, _| !removed.contains_key(start));

@@ -5,7 +5,6 @@ use crate::blocks::fetch::Fetch;
 use crate::blocks::layer::Blocks;
 use crate::blocks::layout::Layout;
 use crate::blocks::sync::sync_blocks;
-use crate::describe::at_inode;
 use crate::error::{Error, unexpected};
 use crate::journal::contents::LeasedFile;
 use crate::limits;
@@ -29,29 +28,11 @@ impl Blocks {
             Err(error) if error.errno() == errno::ENOENT => return Ok(Fate::Durable),
             found => found?,
         };
-        let overlaps =
-            |start: u64, length: u64| start < written.end && written.start < start + length;
-        if found
-            .lost
-            .iter()
-            .any(|(start, length)| overlaps(*start, *length))
-        {
+        if self.has_recorded_loss(file).await? {
             return Ok(Fate::Lost);
         }
-        if found.size < file.attr.size {
-            // The NameNode shortens a file whose end is lost. Any other truncation sets the time.
-            let (at, follow) = (at_inode(ino), false);
-            // Queued operations may be waiting for the caller.
-            let (op, deadline) = (ReadOp::Lookup { at, follow }, self.meta.deadline());
-            let attr = self
-                .meta
-                .session
-                .ask(&Caller::CHECKED, &op, deadline)
-                .await?;
-            if matches!(attr, Answer::Attr(attr) if attr.mtime_ns == file.attr.mtime_ns) {
-                return Ok(Fate::Lost);
-            }
-        }
+        let overlaps =
+            |start: u64, length: u64| start < written.end && written.start < start + length;
         let blocks = || {
             found
                 .blocks
@@ -77,6 +58,19 @@ impl Blocks {
             }
         }
         Ok(Fate::Durable)
+    }
+
+    /// Whether the NameNode has given up data of the file since the writes were committed.
+    pub async fn has_recorded_loss(&self, file: &LeasedFile) -> Result<bool, Error> {
+        let (ino, deadline) = (file.attr.ino, self.meta.deadline());
+        let op = ReadOp::LastLoss { ino };
+        // Queued operations may be waiting for the caller.
+        match self.meta.session.ask(&Caller::CHECKED, &op, deadline).await {
+            Ok(Answer::Time(at_ns)) => Ok(at_ns > file.committed_ns),
+            Ok(other) => Err(unexpected("read the losses", &other)),
+            Err(error) if error.errno() == errno::EOPNOTSUPP => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn have_all_reported(&self) -> Result<bool, Error> {

@@ -124,7 +124,7 @@ impl Files {
         let journal = &self.meta.journal;
         // Only the writer can tell whether a replica has discarded an overwrite.
         if let Some((slot, writer)) = self.table.writer(ino)
-            && writer.state().may_diverge()
+            && (writer.state().may_diverge() || is_doubted && journal.has_open_overwrites(ino))
         {
             slot.flush_with(&writer.opens, Flush::ToDisk).await.ok()?;
         }

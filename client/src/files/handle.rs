@@ -169,6 +169,7 @@ impl FileWriter {
             let (attr, epoch) = files.meta.take_lease(open.ino, stream, deadline).await?;
             let writer = Writer::new(&files.blocks, &open.caller, &open.opens, &attr, epoch);
             let writer = Arc::new(writer);
+            Box::pin(writer.keep_lost_end(&attr)).await;
             let gate = Arc::clone(&writer.gate).read_owned().await;
             open.slot.enter(&writer);
             files.blocks.changed(open.ino);

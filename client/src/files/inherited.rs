@@ -25,7 +25,7 @@ impl Files {
         let mut written = Vec::new();
         // A flush for another client must wait for all of them, also while they are being loaded.
         for (ino, file) in meta.journal.read(|saved| saved.files.clone()) {
-            match file.has_writes() {
+            match file.has_writes() || meta.journal.has_open_overwrites(ino) {
                 true => written.push((ino, file, closings.adopt(ino))),
                 false => meta.release_inherited_lease(ino),
             }

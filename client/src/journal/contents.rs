@@ -4,10 +4,11 @@ use crate::journal::call::KernelCall;
 use crate::journal::record::{
     Change, Identity, Lock, OpenHandle, Operation, Position, Record, Sent, Write,
 };
-use boomfs_wire::{Answer, Attr, Caller, Ino, Kind, Op, Reclaimed};
+use boomfs_wire::{Answer, Attr, Caller, Ino, Kind, Op, Reclaimed, SetTime};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::replace;
 use std::ops::Range;
 
 /// What may have happened to the object of an entry without this client's knowledge.
@@ -46,6 +47,8 @@ pub struct LeasedFile {
     /// The sequence number of the last grant of the lease.
     granted: u64,
     pub doubt: Doubt,
+    /// After the loss of a session with unanswered commits, the sizes and modification times that they may have left.
+    pub own_versions: Vec<(u64, i64)>,
     /// The writes up to here are stored, and `last` is the newest.
     stored: Position,
     pub last: Position,
@@ -56,7 +59,12 @@ pub struct LeasedFile {
     pub shift: i64,
     /// From this offset on, the unsynced writes are all the data that the file has.
     sole_from: u64,
-    /// Another process has sent the writes, or their sync has failed. Only locating their blocks can confirm them.
+    /// The unsynced writes include overwrites that no new generation may cover. Only their writer can confirm those.
+    pub has_open_overwrites: bool,
+    /// When the first of the unsynced writes was committed.
+    pub committed_ns: i64,
+    /// Another process has sent the writes, their sync has failed, or the file has changed. Only locating their blocks can
+    /// confirm them.
     #[serde(skip)]
     pub must_locate: bool,
     /// The files that were locked during the writes.
@@ -77,6 +85,8 @@ pub struct Conflict {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Backlog {
     pub identity: Option<Identity>,
+    /// A request to reclaim the session has no reply.
+    pub is_reclaiming: bool,
     /// The highest sequence number that was used.
     pub last_seq: u64,
     /// The commands without a reply.
@@ -141,12 +151,15 @@ impl LeasedFile {
             caller: None,
             granted: 0,
             doubt: Doubt::None,
+            own_versions: Vec::new(),
             stored: now,
             last: now,
             wrote_ns: 0,
             keeps_mtime: false,
             shift: 0,
             sole_from: 0,
+            has_open_overwrites: false,
+            committed_ns: attr.ctime_ns,
             must_locate: false,
             locks: BTreeSet::new(),
             extents: VecDeque::new(),
@@ -198,6 +211,21 @@ impl LeasedFile {
 
     fn suspect(&mut self, doubt: Doubt) {
         self.doubt = self.doubt.max(doubt);
+        if doubt > Doubt::MayConflict {
+            self.own_versions.clear();
+        }
+    }
+
+    fn suspect_commit(&mut self, size: u64, mtime: Option<SetTime>) {
+        if self.doubt < Doubt::MayHaveRun {
+            self.doubt = Doubt::MayHaveRun;
+            self.own_versions = vec![(self.attr.size, self.attr.mtime_ns)];
+        }
+        if let Some(SetTime::At(mtime_ns)) = mtime
+            && !self.own_versions.is_empty()
+        {
+            self.own_versions.push((size, mtime_ns));
+        }
     }
 
     fn add(&mut self, write: &Write, position: Position, data: Option<Bytes>, usage: &mut Usage) {
@@ -234,6 +262,11 @@ impl Backlog {
             && !self.files.values().any(LeasedFile::has_writes)
     }
 
+    pub fn has_open_overwrites(&self, ino: Ino) -> bool {
+        let kept = self.unsynced.get(&ino);
+        kept.is_some_and(|kept| kept.has_open_overwrites)
+    }
+
     fn forget_unsynced(&mut self, ino: Ino, usage: &mut Usage) {
         if let Some(mut file) = self.unsynced.remove(&ino) {
             file.drop_through(file.last, usage);
@@ -268,8 +301,13 @@ impl Backlog {
             };
             let kept = self.unsynced.entry(attr.ino).or_insert_with(fresh);
             kept.must_locate |= std::mem::take(&mut file.must_locate);
+            let mut end = old_size;
+            let overwrites = |range: Range<u64>| range.start < replace(&mut end, range.end);
+            // After other changes, the earlier writes must not be applied again.
+            kept.has_open_overwrites |=
+                kept.doubt == Doubt::None && file.ranges().take(count).any(overwrites);
             kept.extents.extend(file.extents.drain(..count));
-            (kept.last, kept.wrote_ns) = (last, file.wrote_ns);
+            kept.last = last;
             kept.caller.clone_from(&file.caller);
         }
         file.drop_through(last, usage);
@@ -292,6 +330,7 @@ impl Backlog {
             } if *size < kept.attr.size => {
                 kept.attr.clone_from(attr);
                 kept.suspect(Doubt::MayConflict);
+                kept.has_open_overwrites = false;
             }
             Op::Commit { .. } | Op::CommitSparse { .. } | Op::SetAttr { size: Some(_), .. } => {
                 kept.attr.clone_from(attr);
@@ -300,7 +339,8 @@ impl Backlog {
             Op::AcquireLease { .. }
                 if attr.mtime_ns != kept.attr.mtime_ns || attr.size > kept.attr.size =>
             {
-                kept.suspect(Doubt::MayConflict)
+                kept.suspect(Doubt::MayConflict);
+                kept.must_locate = true;
             }
             _ => {}
         }
@@ -316,8 +356,11 @@ impl Backlog {
             .entry(ino)
             .or_insert_with(|| LeasedFile::new(&kept.attr, kept.last));
         if !file.has_writes() {
-            (file.last, file.wrote_ns, file.shift) = (kept.last, kept.wrote_ns, kept.shift);
-            file.caller = kept.caller;
+            (file.last, file.wrote_ns, file.shift) = (kept.last, kept.attr.mtime_ns, kept.shift);
+            (file.caller, file.attr) = (kept.caller, kept.attr);
+            if kept.doubt != Doubt::None {
+                file.suspect(Doubt::MayHaveRun);
+            }
         }
         kept.extents.append(&mut file.extents);
         (file.extents, file.stored) = (kept.extents, kept.stored);
@@ -337,7 +380,12 @@ impl Backlog {
     fn release(&mut self, ino: Ino, seq: u64) {
         match self.files.get_mut(&ino).filter(|file| file.granted < seq) {
             Some(file) if file.has_writes() => file.suspect(Doubt::MayConflict),
-            Some(_) => drop(self.files.remove(&ino)),
+            Some(_) => {
+                self.files.remove(&ino);
+                if let Some(kept) = self.unsynced.get_mut(&ino) {
+                    kept.has_open_overwrites = false;
+                }
+            }
             None => {}
         }
     }
@@ -396,6 +444,7 @@ impl Backlog {
     }
 
     fn reclaimed(&mut self, reclaimed: &Reclaimed) {
+        self.is_reclaiming = false;
         self.sent.split_off(&reclaimed.next);
         for ino in &reclaimed.lost_leases {
             if let Some(file) = self.files.get_mut(ino) {
@@ -420,14 +469,21 @@ impl Backlog {
             {
                 *doubt = Doubt::MayHaveRun;
             }
-            if let Op::Commit { ino, .. } | Op::CommitSparse { ino, .. } = sent.op
+            if let Op::Commit {
+                ino, size, mtime, ..
+            }
+            | Op::CommitSparse {
+                ino, size, mtime, ..
+            } = sent.op
                 && let Some(file) = self.files.get_mut(&ino)
             {
-                file.suspect(Doubt::MayHaveRun);
+                file.suspect_commit(size, mtime);
             }
         }
-        self.files.retain(|_, file| file.has_writes());
-        (self.identity, self.last_seq) = (None, 0);
+        let mut files = std::mem::take(&mut self.files);
+        files.retain(|ino, file| file.has_writes() || self.has_open_overwrites(*ino));
+        self.files = files;
+        (self.identity, self.last_seq, self.is_reclaiming) = (None, 0, false);
     }
 }
 
@@ -485,6 +541,7 @@ impl Contents {
         let (backlog, usage) = (self.partitions.entry(number).or_default(), &mut self.usage);
         match change {
             Change::SessionOpened(identity) => backlog.identity = Some(identity),
+            Change::Reclaiming => backlog.is_reclaiming = true,
             Change::SessionReclaimed(reclaimed) => {
                 backlog.reclaimed(&reclaimed);
                 self.lose_locks(number, |ino| reclaimed.lost_locks.contains(ino));
@@ -579,6 +636,10 @@ impl Contents {
                 let offset = write.offset.saturating_add(file.shift).cast_unsigned();
                 self.appends.extend(call.map(|call| (call, offset)));
                 file.locks.extend(write.locks);
+                // The lease is newer than a change by another client, which earlier writes must not undo.
+                if let Some(kept) = backlog.unsynced.get_mut(&write.ino) {
+                    kept.has_open_overwrites &= kept.doubt <= file.doubt;
+                }
                 backlog.keep_one_shift(write.ino, usage);
             }
             Change::Synced(ino, last) => {
@@ -614,7 +675,7 @@ impl Contents {
                     .and_then(|ino| backlog.files.get_mut(&ino))
                     .map(|file| {
                         let rest = LeasedFile::new(&file.attr, position);
-                        std::mem::replace(file, rest)
+                        replace(file, rest)
                     });
                 backlog.conflicts.push(Conflict { owner, text, file });
             }

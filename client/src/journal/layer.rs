@@ -243,6 +243,11 @@ impl Journal {
             && self.read(|one| one.files.get(&ino).is_some_and(LeasedFile::has_writes))
     }
 
+    /// Whether a file has committed overwrites that a new writer must store again.
+    pub(crate) fn has_open_overwrites(&self, ino: Ino) -> bool {
+        self.is_enabled() && self.read(|one| one.has_open_overwrites(ino))
+    }
+
     /// Notes that no replica has confirmed a file's committed writes.
     pub(crate) fn note_failed_sync(&self, ino: Ino) {
         let partitions = &mut self.shared.state.lock().contents.partitions;
@@ -284,6 +289,17 @@ impl Journal {
     /// Applies and writes a change.
     pub(crate) fn record(&self, change: Change) -> Option<Position> {
         self.note(change).inspect(|_| self.flush())
+    }
+
+    /// Like [`Journal::record`], for a change that must also outlast a reboot.
+    pub(crate) async fn record_durably(&self, change: Change) {
+        self.record(change);
+        let directory = self.shared.state.lock().segments.directory.clone();
+        if let Some(directory) = directory
+            && let Err(error) = directory.sync(self.generation()).await
+        {
+            tracing::debug!("cannot sync the journal: {error}");
+        }
     }
 
     pub(crate) fn flush(&self) {

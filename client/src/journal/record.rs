@@ -106,6 +106,8 @@ pub struct Lock {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Change {
     SessionOpened(Identity),
+    /// The session is about to be reclaimed. Only the reply tells what it has lost.
+    Reclaiming,
     SessionReclaimed(Reclaimed),
     /// With `is_incomplete`, the session may have run commands that the journal lacks.
     SessionLost {

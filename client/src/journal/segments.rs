@@ -106,6 +106,12 @@ impl Directory {
         Ok(all)
     }
 
+    pub async fn sync(&self, segment: u64) -> io::Result<()> {
+        let file = self.io.open(&self.segment(segment)?, Open::read()).await?;
+        file.sync_data().await?;
+        self.io.sync_dir(&self.path).await
+    }
+
     /// Removes the segments, the newest last, because it shows that the others are obsolete.
     pub async fn clear(&self) -> io::Result<()> {
         for number in self.list().await?.into_keys() {

@@ -109,6 +109,7 @@ pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
         | ReadOp::Access { ino, .. }
         | ReadOp::Quota { ino }
         | ReadOp::EffectiveQuota { ino }
+        | ReadOp::LastLoss { ino }
         | ReadOp::Stream { ino, .. }
         | ReadOp::PinBlocks { ino, .. }
         | ReadOp::ReadDelegated { ino, .. } => Target::Inode(*ino),

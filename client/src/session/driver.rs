@@ -6,6 +6,7 @@
 use crate::config::Config;
 use crate::error::Error;
 use crate::journal::layer::Journal;
+use crate::journal::record::Change;
 use crate::limits;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::discovery::{CurrentLeader, Discovery, Found};
@@ -204,12 +205,15 @@ impl<H: Hooks> Session<H> {
         let Some(request) = request else {
             return self.lose_session(failure);
         };
+        let journal = self.state().journal.clone();
+        Box::pin(journal.record_durably(Change::Reclaiming)).await;
         match Box::pin(self.start_temporary().reclaim(request)).await {
-            Ok(reclaimed) if self.state().lacks_commands_before(reclaimed.next) => {
-                self.lose_session(&incomplete_journal());
-            }
             Ok(reclaimed) => {
                 let mut state = self.state();
+                if let Err(why) = state.confirm(reclaimed.next) {
+                    drop(state);
+                    return self.lose_session(&unconfirmed(why));
+                }
                 tracing::warn!(
                     session = %state.session,
                     lost_leases = reclaimed.lost_leases.len(),
@@ -390,9 +394,9 @@ impl<H: Hooks> Session<H> {
                     self.work.notify_one();
                 }
                 Effect::Resend(why) => return End::Broken(why.to_owned()),
-                Effect::JournalIncomplete => {
-                    self.lose_session(&incomplete_journal());
-                    return End::Broken(incomplete_journal().message);
+                Effect::Unconfirmed(why) => {
+                    self.lose_session(&unconfirmed(why));
+                    return End::Broken(why.to_owned());
                 }
                 Effect::Refused(failure) => return End::Refused(failure),
                 Effect::NotLeader(leader) => return End::NotLeader(leader),
@@ -401,9 +405,9 @@ impl<H: Hooks> Session<H> {
     }
 }
 
-fn incomplete_journal() -> Failure {
-    let why = "the journal may lack its last records, as after a power loss; its entries are compared with the cluster";
-    errno::failure(errno::ESTALE, why.to_owned())
+fn unconfirmed(why: &str) -> Failure {
+    let why = format!("{why}; the journal's entries are compared with the cluster");
+    errno::failure(errno::ESTALE, why)
 }
 
 async fn found<H: Hooks>(discovery: &mut Option<Discovery<H>>) -> Result<Found, Failure> {

@@ -2,7 +2,7 @@
 
 use crate::journal::layer::Journal;
 use crate::session::hooks::{Command, Hooks};
-use crate::session::state::State;
+use crate::session::state::{INCOMPLETE, State};
 use tokio::sync::oneshot;
 
 impl<H: Hooks> State<H> {
@@ -15,10 +15,12 @@ impl<H: Hooks> State<H> {
             (self.session, self.nonce) = (identity.session, identity.nonce);
             (self.block_size, self.replication) = (identity.block_size, identity.replication);
             (self.cluster, self.is_unconfirmed) = (Some(identity.cluster), true);
+            self.was_reclaiming = journal.read(|saved| saved.is_reclaiming);
             self.next_seq = last_seq + 1;
             self.acked = sent.keys().next().map_or(last_seq, |first| first - 1);
             let answered = (self.acked + 1..self.next_seq).filter(|seq| !sent.contains_key(seq));
             self.early = answered.collect();
+            self.last_run = self.early.last().copied().unwrap_or(self.acked);
             let open = journal.handles().values().map(|one| one.ino).collect();
             self.renewals.inherit(journal.generation(), open);
         }
@@ -34,8 +36,15 @@ impl<H: Hooks> State<H> {
         self.overdrawn = (self.next_seq - 1 - self.acked) as usize + self.queue.len();
     }
 
-    /// Whether the session is from a journal that ends before the NameNode's next sequence number.
-    pub(super) fn lacks_commands_before(&self, next: u64) -> bool {
-        self.is_unconfirmed && next > self.next_seq
+    /// Compares a session from the journal with the NameNode's next sequence number. After an error it must be given up.
+    pub(super) fn confirm(&mut self, next: u64) -> Result<(), &'static str> {
+        if self.is_unconfirmed && next > self.next_seq {
+            return Err(INCOMPLETE);
+        }
+        self.is_unconfirmed = false;
+        match std::mem::take(&mut self.was_reclaiming) {
+            true => Err("the previous process has died while it reclaimed the session"),
+            false => Ok(()),
+        }
     }
 }

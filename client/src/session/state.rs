@@ -20,6 +20,7 @@ use boomfs_wire::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::oneshot;
 
+pub(super) const INCOMPLETE: &str = "the journal may lack its last records, as after a power loss";
 /// The ID of the read request that checks a resumed session.
 const SEQUENCE_REQUEST: u64 = HOOK_REQUESTS - 1;
 
@@ -36,8 +37,8 @@ pub enum Effect {
     Renew,
     /// Reconnect and resend the commands, for this reason.
     Resend(&'static str),
-    /// The session has run commands that the journal lacks, and must be given up.
-    JournalIncomplete,
+    /// The session from the journal must be given up, for this reason.
+    Unconfirmed(&'static str),
     Refused(Failure),
     /// With the new leader's address, if known.
     NotLeader(Option<String>),
@@ -50,6 +51,8 @@ pub struct State<H: Hooks> {
     /// The session is from the journal, and no command is sent until the NameNode has confirmed its sequence number.
     pub(super) is_unconfirmed: bool,
     must_confirm: bool,
+    /// The previous process may have reclaimed the session without learning what it has lost.
+    pub(super) was_reclaiming: bool,
     pub addresses: Addresses,
     pub renewals: Renewals,
     pub streams: Streams,
@@ -73,6 +76,8 @@ pub struct State<H: Hooks> {
     pub(super) acked: u64,
     /// Replies above `acked` that have arrived.
     pub(super) early: BTreeSet<u64>,
+    /// The highest sequence number with a reply that the end of the session cannot have caused.
+    pub(super) last_run: u64,
     /// Unsent commands, which may still be amended.
     pub queue: VecDeque<Command<H::Tag>>,
     /// When the queue became non-empty, if all its commands may be delayed.
@@ -401,7 +406,7 @@ impl<H: Hooks> State<H> {
         self.resend.clear();
         self.early.clear();
         self.next_seq = 1;
-        self.acked = 0;
+        (self.acked, self.last_run, self.was_reclaiming) = (0, 0, false);
         self.session = SessionId(0);
         self.nonce = nonce;
         self.epoch += 1;
@@ -418,7 +423,7 @@ impl<H: Hooks> State<H> {
         Op::ReclaimSession {
             session: self.session,
             nonce: self.nonce,
-            answered: self.early.last().copied().unwrap_or(self.acked),
+            answered: self.last_run,
             sent: self.next_seq - 1,
         }
     }
@@ -426,7 +431,6 @@ impl<H: Hooks> State<H> {
     /// Continues a reclaimed session. The commands that have not run return to the queue, and their sequence numbers
     /// count as answered.
     pub(super) fn resume(&mut self, reclaimed: &Reclaimed) {
-        self.is_unconfirmed = false;
         self.journal
             .record(Change::SessionReclaimed(reclaimed.clone()));
         for (seq, command) in self.sent.split_off(&reclaimed.next).into_iter().rev() {
@@ -479,7 +483,7 @@ impl<H: Hooks> State<H> {
             FromNameNode::ReadAnswered {
                 req: SEQUENCE_REQUEST,
                 result,
-            } => return self.confirm(result),
+            } => return self.sequence_answered(result),
             FromNameNode::ReadAnswered { req, result } if req < HOOK_REQUESTS => {
                 if let Some(read) = self.reads.remove(&req) {
                     let _ = read.reply.send(Outcome::Answered(result));
@@ -505,16 +509,16 @@ impl<H: Hooks> State<H> {
     }
 
     /// Handles the NameNode's sequence number for a session from the journal.
-    fn confirm(&mut self, result: Result<Answer, Failure>) -> Effect {
+    fn sequence_answered(&mut self, result: Result<Answer, Failure>) -> Effect {
         match result {
-            Ok(Answer::Cookie(next)) if next <= self.next_seq => {
-                self.is_unconfirmed = false;
-                Effect::Renew
-            }
+            Ok(Answer::Cookie(next)) => match self.confirm(next) {
+                Ok(()) => Effect::Renew,
+                Err(why) => Effect::Unconfirmed(why),
+            },
             Err(failure) if failure.errno != errno::EOPNOTSUPP => {
                 Effect::Resend("it has not confirmed the session")
             }
-            _ => Effect::JournalIncomplete,
+            _ => Effect::Unconfirmed(INCOMPLETE),
         }
     }
 
@@ -523,7 +527,8 @@ impl<H: Hooks> State<H> {
             return Effect::Resend("no log space to commit delegated operations");
         }
         // If the session has expired, the command has not run, and counting it as answered would prevent a reclaim.
-        if result.as_ref().is_err_and(|why| why.errno == errno::ESTALE)
+        let is_stale = result.as_ref().is_err_and(|why| why.errno == errno::ESTALE);
+        if is_stale
             && self.journal.is_enabled()
             && let Some(sent) = self.sent.get_mut(&seq)
             && sent.expected.is_empty()
@@ -536,6 +541,10 @@ impl<H: Hooks> State<H> {
             return Effect::None;
         };
         self.acknowledge(seq);
+        // A command whose paths are outdated is repeated by its caller.
+        if !is_stale || command.expected.is_empty() {
+            self.last_run = self.last_run.max(seq);
+        }
         self.note_answer(seq, &result);
         if result.is_err() && command.is_acknowledged() {
             self.overdrawn += 1;

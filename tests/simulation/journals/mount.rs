@@ -16,6 +16,7 @@ pub enum Call {
     Create(At),
     Write(Ino, u64, Bytes),
     Append(Ino, Bytes),
+    Sync(Ino),
     Close(Ino),
     Rename(At, At),
     Unlink(At),
@@ -88,6 +89,7 @@ impl Worker {
                 self.writer(*ino).await?.append(data.clone()).await?;
                 *ino
             }
+            Call::Sync(ino) => self.writer(*ino).await?.fdatasync().await.map(|()| *ino)?,
             Call::Close(ino) => self.close(*ino).await.map(|()| *ino)?,
             Call::Rename(from, to) => client.rename(&ROOT, from, to, true, false).await?.ino,
             Call::Unlink(at) => client.unlink(&ROOT, at).await?.ino,

@@ -132,7 +132,7 @@ pub enum Answer {
     /// The result of [`ReadOp::SyncPartition`](super::ReadOp::SyncPartition): a packed row for the rules of the
     /// partition that asked.
     SharedState(Blob),
-    /// The result of [`ReadOp::ClusterTime`](super::ReadOp::ClusterTime), in nanoseconds since the Unix epoch.
+    /// A time of the cluster, in nanoseconds since the Unix epoch.
     Time(i64),
     /// The other observers that are running.
     Observers(Vec<ObserverInfo>),

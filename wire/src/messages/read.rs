@@ -243,4 +243,9 @@ pub enum ReadOp {
     },
     /// The sequence number of the next command that this session can run. Answer: [`Answer::Cookie`].
     NextSequence,
+    /// When a file last lost data in a crash, or 0. Answer: [`Answer::Time`].
+    LastLoss {
+        /// The file.
+        ino: Ino,
+    },
 }

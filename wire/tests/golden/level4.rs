@@ -8,5 +8,6 @@ pub fn messages(book: &mut Book) {
     book.op("adopt_inode", Op::AdoptInode { ino });
     book.read("effective_quota", ReadOp::EffectiveQuota { ino });
     book.read("next_sequence", ReadOp::NextSequence);
+    book.read("last_loss", ReadOp::LastLoss { ino });
     book.answer("reserved", Answer::Reserved(8192));
 }

@@ -3,7 +3,7 @@
 //! Space under a quota is reserved (`namenode/rules/ops/quotas/reserve_space.olg`). While the cluster is almost full, a
 //! write that adds data is stored before it returns, and taken back if the DataNodes refuse it.
 
-use crate::blocks::sync::sync_blocks;
+use crate::blocks::verify::Fate;
 use crate::error::{Error, unexpected};
 use crate::files::writer::flush::Flush;
 use crate::files::writer::restart::is_lack_of_space;
@@ -71,14 +71,18 @@ impl Writer {
         };
         let _sender = self.sender.lock().await;
         // The journal gives up its copy of the committed writes too.
-        let unsynced = self.state().unsynced.clone();
-        sync_blocks(&self.pool, unsynced.values(), self.deadline()).await;
+        let journal = &self.meta.journal;
+        if let Some(kept) = journal.read(|saved| saved.unsynced.get(&self.ino).cloned())
+            && !matches!(self.blocks.fate_of(&kept).await, Ok(Fate::Durable))
+        {
+            return Ok(());
+        }
         let mut state = self.state();
         // Write-back may have found space meanwhile.
         let Some(attr) = state.attr.clone().filter(|_| state.must_restart) else {
             return Ok(());
         };
-        if !self.meta.journal.withdraw(self.ino, write) {
+        if !journal.withdraw(self.ino, write) {
             return Ok(());
         }
         state.restart(&attr, &[], None);

@@ -16,6 +16,7 @@ use crate::journal::record::Change;
 use crate::limits;
 use crate::metadata::setattr::SetAttr;
 use crate::retry::Deadline;
+use crate::session::hooks::Command;
 use boomfs_io::Boxed;
 use boomfs_wire::{Attr, Caller, SetTime, errno};
 use bytes::Bytes;
@@ -23,6 +24,8 @@ use std::sync::atomic::Ordering;
 
 /// A writer gives up after so many errors in a row that do not pass by themselves.
 const STRIKES: u32 = 2;
+const LOST_AND_CHANGED: &str =
+    "every replica has lost it in a crash, and the file has changed since";
 
 pub fn is_lack_of_space(error: &Error) -> bool {
     [errno::ENOSPC, errno::EDQUOT].contains(&error.errno())
@@ -89,7 +92,8 @@ impl Writer {
     pub(super) async fn retries_at_once(&self, error: &Error, deadline: Deadline) -> bool {
         let is_stalled = {
             let state = self.state();
-            state.must_restart && state.failed.is_none()
+            // Another task may have started over since the error.
+            (state.must_restart || state.stalled.is_some()) && state.failed.is_none()
         };
         let has_time = deadline.left(&self.io) > Some(2 * limits::BACKOFF_MAX);
         let retries =
@@ -110,16 +114,7 @@ impl Writer {
         state.fail(&error);
         (state.pending_close, state.stalled, state.must_restart) = (None, None, false);
         if self.has_journaled_writes() {
-            let owner = match (&state.attr, self.caller == Caller::CHECKED) {
-                (Some(attr), true) => Caller {
-                    uid: attr.uid,
-                    gid: attr.gid,
-                    groups: Vec::new(),
-                },
-                _ => self.caller.clone(),
-            };
-            self.meta
-                .add_conflict(&owner, format!("{what}: {why}"), Some(self.ino));
+            self.add_conflict(state.attr.as_ref(), why);
             self.meta.fail_close(self.ino);
         }
         let has_lost = state.has_lost();
@@ -128,6 +123,35 @@ impl Writer {
         self.opens.lose(&error, has_lost);
         self.buffer_space.notify_waiters();
         error
+    }
+
+    fn add_conflict(&self, attr: Option<&Attr>, why: &str) {
+        let owner = match attr {
+            Some(attr) if self.caller == Caller::CHECKED => Caller {
+                uid: attr.uid,
+                gid: attr.gid,
+                groups: Vec::new(),
+            },
+            _ => self.caller.clone(),
+        };
+        let text = format!("{}: {why}", Subject::ino("write", self.ino));
+        self.meta.add_conflict(&owner, text, Some(self.ino));
+    }
+
+    /// Keeps what an earlier writer has committed as a conflict, if the NameNode has cut it off as lost. New writes would
+    /// take its offsets.
+    pub async fn keep_lost_end(&self, attr: &Attr) {
+        let journal = &self.meta.journal;
+        let kept = journal.read(|saved| {
+            let kept = saved.unsynced.get(&self.ino);
+            kept.filter(|kept| attr.size < kept.attr.size).cloned()
+        });
+        if let Some(kept) = kept
+            && self.blocks.has_recorded_loss(&kept).await.unwrap_or(false)
+        {
+            journal.record(Change::Rewound(self.ino));
+            self.add_conflict(Some(attr), LOST_AND_CHANGED);
+        }
     }
 
     /// Fills the buffer of a new writer with the writes of an earlier process.
@@ -165,7 +189,8 @@ impl Writer {
 
     /// Like [`Writer::restart`], but gets no new lease for a writer that has nothing to store.
     pub(super) async fn restart_if_needed(&self, sender: &mut Sender) -> Result<(), Error> {
-        if self.is_journaled() && !self.has_lease() {
+        let has_open_overwrites = || self.meta.journal.has_open_overwrites(self.ino);
+        if self.is_journaled() && !self.has_lease() && !has_open_overwrites() {
             let mut state = self.state();
             if let Some(attr) = state.attr.clone().filter(|_| !self.has_journaled_writes()) {
                 let size = state.acked_size;
@@ -284,31 +309,36 @@ impl Writer {
         };
         let is_damaged = self.state().is_damaged;
         if !is_damaged && self.blocks.fate_of(&kept).await? != Fate::Lost {
+            // A replica that has lost an overwrite looks intact.
+            if kept.has_open_overwrites {
+                self.rewind(journal, u64::MAX);
+            }
             return Ok(attr);
         }
         let size = kept.covered_from();
-        {
-            let mut state = self.state();
-            journal.record(Change::Rewound(self.ino));
-            state.journaled = journal.read(|saved| Some(saved.files.get(&self.ino)?.last));
-            state.unsynced.retain(|start, at| start + at.length <= size);
-        }
+        self.rewind(journal, size);
         let is_unchanged =
             attr.mtime_ns == kept.attr.mtime_ns && (size..=kept.attr.size).contains(&attr.size);
         if kept.doubt != Doubt::None || !is_unchanged {
-            return Err(self
-                .abandon("every replica has lost it in a crash, and the file has changed since"));
+            return Err(self.abandon(LOST_AND_CHANGED));
         }
         tracing::warn!(ino = %self.ino, "every replica has lost data in a crash; storing it again from the journal");
         let set = SetAttr {
             mtime: Some(SetTime::At(attr.mtime_ns)),
             ..SetAttr::size(size)
         };
-        let (session, op) = (&self.meta.session, set.op(at_inode(self.ino)));
-        let pending = session
-            .submit(&self.caller, op, Some(epoch), self.deadline())
-            .await?;
-        expect_attr("truncate", session.answer(pending).await?)
+        let command = Command::new(&self.caller, set.op(at_inode(self.ino)), Some(epoch));
+        // A queued rename may be waiting for this file.
+        let answer = self.meta.session.run_first(command, self.deadline());
+        expect_attr("truncate", answer.await?)
+    }
+
+    /// Makes the committed writes unstored again. The blocks beyond `size` will be cut off.
+    fn rewind(&self, journal: &Journal, size: u64) {
+        let mut state = self.state();
+        journal.record(Change::Rewound(self.ino));
+        state.journaled = journal.read(|saved| Some(saved.files.get(&self.ino)?.last));
+        state.unsynced.retain(|start, at| start + at.length <= size);
     }
 
     /// The buffered writes, if the replicas have none that are not committed. They replace a journal that is unreadable.
@@ -349,6 +379,9 @@ impl Writer {
                 Verdict::Apply(attr.size.cast_signed() - base.size.cast_signed())
             }
             Doubt::MayConflict => Verdict::Conflict("another client has written the file"),
+            Doubt::MayHaveRun if file.own_versions.contains(&(attr.size, attr.mtime_ns)) => {
+                Verdict::Apply(0)
+            }
             Doubt::MayHaveRun => match self.compare(file, writes, attr).await {
                 Err(_) if self.blocks.fate_of(file).await? == Fate::Lost => {
                     Verdict::Conflict("every replica has lost data of the file in a crash")

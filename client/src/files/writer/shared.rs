@@ -188,7 +188,9 @@ impl Writer {
 
     /// Whether the writer has the file's latest state: it has the lease, or writes for which it will get a new one.
     pub fn is_current(&self) -> bool {
-        self.has_lease() || self.has_journaled_writes()
+        self.has_lease()
+            || self.has_journaled_writes()
+            || self.meta.journal.has_open_overwrites(self.ino)
     }
 
     /// Whether the lease is released or being released.

@@ -97,7 +97,8 @@ fn each_operation_needs_its_privilege() {
         (
             "ok ok ok ok ok",
             "CloseSession ReturnLoans SetLocks ReleaseLease Lookup ReadDir NextCookie ReadLink Xattrs Locate \
-             StatFs Status ListNames Access Quota Gateways ClusterTime ReclaimSession EffectiveQuota NextSequence",
+             StatFs Status ListNames Access Quota Gateways ClusterTime ReclaimSession EffectiveQuota NextSequence \
+             LastLoss",
         ),
         (
             "ok ok ok ok EROFS",
