@@ -10,7 +10,7 @@ use crate::group::Group;
 use crate::paths::{ROOT, child, in_root};
 use crate::seeds::{first, number, scaled};
 use anyhow::{Context, Result, bail, ensure};
-use boomfs_client::{Client, Config, CreateFile, Ino, Kind};
+use boomfs_client::{Client, Config, CreateFile, Error, Ino, Kind};
 use boomfs_io::Io;
 use boomfs_io::sim::{Unsynced, World};
 use bytes::Bytes;
@@ -432,13 +432,17 @@ impl Machine<'_> {
             writer.fsync().await?;
             writer.close().await
         };
-        if fate.random_u64().is_multiple_of(2) {
-            change(log, None).await?;
+        // A file that all DataNodes have lost cannot be written until the mount has stored it again.
+        let is_lost = |why: &Error| why.to_string().contains("no complete replica remains");
+        let try_change = async |file, offset| match change(file, offset).await {
+            Err(why) if is_lost(&why) => Ok(false),
+            result => result.map(|()| true),
+        };
+        if fate.random_u64().is_multiple_of(2) && try_change(log, None).await? {
             done.appended.push(one.clone());
         }
-        if fate.random_u64().is_multiple_of(2) {
-            let offset = RECORD * (2 * round as usize + 1);
-            change(table, Some(offset)).await?;
+        let offset = RECORD * (2 * round as usize + 1);
+        if fate.random_u64().is_multiple_of(2) && try_change(table, Some(offset)).await? {
             done.written.insert(offset, one.clone());
         }
         let paths = other
