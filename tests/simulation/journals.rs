@@ -511,6 +511,10 @@ async fn run(world: &World, mode: Mode) -> Result<usize> {
         done.appended.len() + done.files.len() > 0,
         "nothing was acknowledged"
     );
+    if other.status().await?.missing > 0 {
+        // The NameNode has yet to cut off data that is kept as a conflict.
+        world.node("fate").sleep(Duration::from_secs(90)).await;
+    }
     let conflicts = done.check(&read_all(&other).await?, &rival)?;
     // A journal that lacks its end cannot tell its own later overwrites from those of another client.
     let has_cause = !rival.is_empty() || machine.was_full.get() || other.status().await?.lost > 0;
