@@ -66,6 +66,29 @@ fn a_command_that_follows_the_expiry_in_its_batch_counts_as_not_run() {
 }
 
 #[test]
+fn the_lock_on_a_deleted_file_is_lost_only_if_another_client_has_taken_it() {
+    for is_taken in [false, true] {
+        let (mut c, mut a) = Driver::with_client(3);
+        let file = c.attr(&mut a, create(1, "f")).ino;
+        let ranges = || list([list([i(0), i(9), b(true)])]);
+        let lock = || cmd("set_locks", file, "", [ranges(), b(false), b(false)]);
+        c.ok(&mut a, lock());
+        c.pass(13);
+        let other = &mut c.client("other");
+        if is_taken {
+            c.ok(other, lock());
+        }
+        c.ok(other, unlink(1, "f"));
+        by_leader(&mut c, "reap", file, none());
+        assert!(c.attr_of(file).is_err());
+        let reply = c.ok(other, reclaim(&c, &a, 2, 2));
+        let lost = list(is_taken.then(|| i(file)));
+        assert_eq!(reply[1], list([i(3), none(), lost, b(false)]));
+        assert!(c.rows("locks").is_empty());
+    }
+}
+
+#[test]
 fn another_certificate_cannot_reclaim_a_session() {
     let mut c = Driver::new(3);
     c.arrival += 1;
