@@ -152,8 +152,12 @@ pub const UNLOCK_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a report of the cluster's free space is used.
 pub const FREE_SPACE_TTL: Duration = Duration::from_secs(1);
-/// How long a call waits for a new one.
+/// For this long after a report of far more space than the journal can hold, no call waits for a new one.
+pub const AMPLE_SPACE_TTL: Duration = Duration::from_secs(10);
+/// How long a call otherwise waits for it.
 pub const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long it waits for the first, without which no file is closed in the background.
+pub const FIRST_FREE_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a background close finds no space, closes are synchronous for this long, so that applications see the errors.
 pub const CLOSING_PAUSE: Duration = Duration::from_secs(10);
 /// Files that are remembered as incomplete after a background close.
