@@ -4,9 +4,9 @@
 //! them another process can resume the sessions, so that each command runs once. It also has the open files and locks,
 //! for a process that takes over the kernel's connection. `docs/FORMATS.md` specifies the files.
 //!
-//! **Invariant:** a record is in the page cache before its call returns or its command is sent. It is never synced, so a
-//! power loss can cut the journal anywhere. The NameNode has then run commands that the journal lacks, which the next
-//! process detects.
+//! **Invariant:** a record is in the page cache before its call returns or its command is sent. It is synced only before
+//! a session is reclaimed, so a power loss can cut the journal anywhere else. The NameNode has then run commands that the
+//! journal lacks, which the next process detects.
 
 pub mod call;
 pub mod contents;

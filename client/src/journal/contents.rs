@@ -38,6 +38,15 @@ pub struct Extent {
     pub data: Option<Bytes>,
 }
 
+/// Unsynced overwrites that no new generation may cover. Only their writer can tell whether the replicas have lost them.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct OpenOverwrites {
+    /// The writes after this one can be applied again.
+    after: Position,
+    /// What may have happened to the file since.
+    doubt: Doubt,
+}
+
 /// A file whose lease the session holds, or that has writes to store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeasedFile {
@@ -59,8 +68,7 @@ pub struct LeasedFile {
     pub shift: i64,
     /// From this offset on, the unsynced writes are all the data that the file has.
     sole_from: u64,
-    /// The unsynced writes include overwrites that no new generation may cover. Only their writer can confirm those.
-    pub has_open_overwrites: bool,
+    pub open_overwrites: Option<OpenOverwrites>,
     /// When the first of the unsynced writes was committed.
     pub committed_ns: i64,
     /// Another process has sent the writes, their sync has failed, or the file has changed. Only locating their blocks can
@@ -158,7 +166,7 @@ impl LeasedFile {
             keeps_mtime: false,
             shift: 0,
             sole_from: 0,
-            has_open_overwrites: false,
+            open_overwrites: None,
             committed_ns: attr.ctime_ns,
             must_locate: false,
             locks: BTreeSet::new(),
@@ -264,7 +272,7 @@ impl Backlog {
 
     pub fn has_open_overwrites(&self, ino: Ino) -> bool {
         let kept = self.unsynced.get(&ino);
-        kept.is_some_and(|kept| kept.has_open_overwrites)
+        kept.is_some_and(|kept| kept.open_overwrites.is_some())
     }
 
     fn forget_unsynced(&mut self, ino: Ino, usage: &mut Usage) {
@@ -303,9 +311,11 @@ impl Backlog {
             kept.must_locate |= std::mem::take(&mut file.must_locate);
             let mut end = old_size;
             let overwrites = |range: Range<u64>| range.start < replace(&mut end, range.end);
-            // After other changes, the earlier writes must not be applied again.
-            kept.has_open_overwrites |=
-                kept.doubt == Doubt::None && file.ranges().take(count).any(overwrites);
+            if file.ranges().take(count).any(overwrites) {
+                let (after, doubt) = (file.stored, Doubt::None);
+                kept.open_overwrites
+                    .get_or_insert(OpenOverwrites { after, doubt });
+            }
             kept.extents.extend(file.extents.drain(..count));
             kept.last = last;
             kept.caller.clone_from(&file.caller);
@@ -330,7 +340,7 @@ impl Backlog {
             } if *size < kept.attr.size => {
                 kept.attr.clone_from(attr);
                 kept.suspect(Doubt::MayConflict);
-                kept.has_open_overwrites = false;
+                kept.open_overwrites = None;
             }
             Op::Commit { .. } | Op::CommitSparse { .. } | Op::SetAttr { size: Some(_), .. } => {
                 kept.attr.clone_from(attr);
@@ -341,15 +351,22 @@ impl Backlog {
             {
                 kept.suspect(Doubt::MayConflict);
                 kept.must_locate = true;
+                if let Some(open) = &mut kept.open_overwrites {
+                    open.doubt = Doubt::MayConflict;
+                }
             }
             _ => {}
         }
     }
 
-    /// Puts a file's unsynced writes back before those that are not stored.
-    fn rewind(&mut self, ino: Ino) {
+    /// Puts a file's unsynced writes back before those that are not stored: all, or those from its open overwrites on.
+    fn rewind(&mut self, ino: Ino, is_whole: bool) {
         let Some(mut kept) = self.unsynced.remove(&ino) else {
             return;
+        };
+        let (after, doubt) = match kept.open_overwrites.take().filter(|_| !is_whole) {
+            Some(open) => (open.after.max(kept.stored), open.doubt),
+            None => (kept.stored, kept.doubt),
         };
         let file = self
             .files
@@ -357,13 +374,18 @@ impl Backlog {
             .or_insert_with(|| LeasedFile::new(&kept.attr, kept.last));
         if !file.has_writes() {
             (file.last, file.wrote_ns, file.shift) = (kept.last, kept.attr.mtime_ns, kept.shift);
-            (file.caller, file.attr) = (kept.caller, kept.attr);
-            if kept.doubt != Doubt::None {
+            (file.caller, file.attr) = (kept.caller.clone(), kept.attr.clone());
+            if doubt != Doubt::None {
                 file.suspect(Doubt::MayHaveRun);
             }
         }
-        kept.extents.append(&mut file.extents);
-        (file.extents, file.stored) = (kept.extents, kept.stored);
+        let staying = kept.extents.partition_point(|one| one.position <= after);
+        let mut extents = kept.extents.split_off(staying);
+        extents.append(&mut file.extents);
+        (file.extents, file.stored, kept.last) = (extents, after, after);
+        if kept.has_writes() {
+            self.unsynced.insert(ino, kept);
+        }
     }
 
     /// Records a lease. It says nothing about the version to which earlier writes apply.
@@ -383,7 +405,7 @@ impl Backlog {
             Some(_) => {
                 self.files.remove(&ino);
                 if let Some(kept) = self.unsynced.get_mut(&ino) {
-                    kept.has_open_overwrites = false;
+                    kept.open_overwrites = None;
                 }
             }
             None => {}
@@ -638,7 +660,7 @@ impl Contents {
                 file.locks.extend(write.locks);
                 // The lease is newer than a change by another client, which earlier writes must not undo.
                 if let Some(kept) = backlog.unsynced.get_mut(&write.ino) {
-                    kept.has_open_overwrites &= kept.doubt <= file.doubt;
+                    kept.open_overwrites.take_if(|open| open.doubt > file.doubt);
                 }
                 backlog.keep_one_shift(write.ino, usage);
             }
@@ -651,7 +673,8 @@ impl Contents {
                     }
                 }
             }
-            Change::Rewound(ino) => backlog.rewind(ino),
+            Change::Rewound(ino) => backlog.rewind(ino, true),
+            Change::OverwritesRewound(ino) => backlog.rewind(ino, false),
             Change::Stored(ino, last) => {
                 // The unsynced writes are found again by a range of positions, which can have no gap.
                 backlog.forget_unsynced(ino, usage);

@@ -151,6 +151,8 @@ pub enum Change {
     Synced(Ino, Position),
     /// No replica has them, so they must be stored again.
     Rewound(Ino),
+    /// The same for those from the first open overwrite on.
+    OverwritesRewound(Ino),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ pub enum Call {
     Write(Ino, u64, Bytes),
     Append(Ino, Bytes),
     Sync(Ino),
+    Truncate(Ino, u64),
     Close(Ino),
     Rename(At, At),
     Unlink(At),
@@ -90,6 +91,10 @@ impl Worker {
                 *ino
             }
             Call::Sync(ino) => self.writer(*ino).await?.fdatasync().await.map(|()| *ino)?,
+            Call::Truncate(ino, size) => {
+                self.writer(*ino).await?.truncate(*size).await?;
+                *ino
+            }
             Call::Close(ino) => self.close(*ino).await.map(|()| *ino)?,
             Call::Rename(from, to) => client.rename(&ROOT, from, to, true, false).await?.ino,
             Call::Unlink(at) => client.unlink(&ROOT, at).await?.ino,

@@ -222,6 +222,67 @@ fn a_rename_that_waits_for_a_lost_file_does_not_hold_up_its_restoration() -> Res
     })
 }
 
+/// S2.
+#[test]
+fn a_successor_stores_an_overwrite_again_that_all_datanodes_have_lost() -> Result<()> {
+    let test = async |world: &World, truncates: bool| {
+        let mut cluster = Cluster::start(world, 3).await?;
+        let config = Config::new(vec![NAMENODE.to_owned()], "user");
+        let start = || Worker::start(world.node("user"), config.clone(), true);
+        let (mut worker, mut id) = (start().await?, 0..);
+        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
+        let table = call(Call::Create(in_root("table"))).await?;
+        call(Call::Append(table, record("old", 0))).await?;
+        call(Call::Sync(table)).await?;
+        if truncates {
+            call(Call::Append(table, record("cut", 1))).await?;
+            call(Call::Truncate(table, RECORD as u64)).await?;
+        }
+        call(Call::Write(table, 0, record("new", 0))).await?;
+        world.node("fate").sleep(Duration::from_secs(2)).await;
+        world.crash_with("user", Unsynced::Kept);
+        for number in 1..=3 {
+            cluster.crash_datanode_with(number, Unsynced::Lost);
+            cluster.start_datanode(number).await?;
+        }
+        start().await?.drain().await;
+        let found = read_all(&cluster.client("look").await?).await?;
+        assert_eq!(found, Files::from([("/table".into(), record("new", 0))]));
+        anyhow::Ok(())
+    };
+    for truncates in [false, true] {
+        let world = World::new(1);
+        world.run(test(&world, truncates)).context(truncates)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_file_is_closed_in_the_background_over_a_slow_link() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let _cluster = Cluster::start(&world, 3).await?;
+        let config = Config::new(vec![NAMENODE.to_owned()], "user");
+        let mut worker = Worker::start(world.node("user"), config, true).await?;
+        let mut id = 0..;
+        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
+        world.set_latency_ms(150, 150);
+        let dir = call(Call::Mkdir(in_root("d"))).await?;
+        let mut waits = Vec::new();
+        for number in 0..6 {
+            let file = call(Call::Create(child(dir, number.to_string()))).await?;
+            call(Call::Write(file, 0, record("any", number))).await?;
+            let before = world.elapsed();
+            call(Call::Close(file)).await?;
+            waits.push(world.elapsed() - before);
+            world.node("fate").sleep(Duration::from_millis(400)).await;
+        }
+        // The first file waits for the first report of free space.
+        ensure!(waits.iter().skip(1).all(Duration::is_zero), "{waits:?}");
+        Ok(())
+    })
+}
+
 /// S45.
 #[test]
 fn a_worker_that_dies_while_it_reclaims_its_session_overwrites_nothing() -> Result<()> {

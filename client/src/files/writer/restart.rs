@@ -310,13 +310,14 @@ impl Writer {
         let is_damaged = self.state().is_damaged;
         if !is_damaged && self.blocks.fate_of(&kept).await? != Fate::Lost {
             // A replica that has lost an overwrite looks intact.
-            if kept.has_open_overwrites {
-                self.rewind(journal, u64::MAX);
+            if journal.has_open_overwrites(self.ino) {
+                self.rewind(journal, Change::OverwritesRewound(self.ino));
             }
             return Ok(attr);
         }
         let size = kept.covered_from();
-        self.rewind(journal, size);
+        self.rewind(journal, Change::Rewound(self.ino));
+        (self.state().unsynced).retain(|start, at| start + at.length <= size);
         let is_unchanged =
             attr.mtime_ns == kept.attr.mtime_ns && (size..=kept.attr.size).contains(&attr.size);
         if kept.doubt != Doubt::None || !is_unchanged {
@@ -333,12 +334,10 @@ impl Writer {
         expect_attr("truncate", answer.await?)
     }
 
-    /// Makes the committed writes unstored again. The blocks beyond `size` will be cut off.
-    fn rewind(&self, journal: &Journal, size: u64) {
+    fn rewind(&self, journal: &Journal, change: Change) {
         let mut state = self.state();
-        journal.record(Change::Rewound(self.ino));
+        journal.record(change);
         state.journaled = journal.read(|saved| Some(saved.files.get(&self.ino)?.last));
-        state.unsynced.retain(|start, at| start + at.length <= size);
     }
 
     /// The buffered writes, if the replicas have none that are not committed. They replace a journal that is unreadable.
