@@ -29,7 +29,10 @@ class Cluster:
     def __init__(self, cleanup: ExitStack, block_size: str = "64K") -> None:
         self.cleanup = cleanup
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-        self.environment = os.environ | {"XDG_CONFIG_HOME": str(self.directory)}
+        self.environment = os.environ | {
+            "XDG_CONFIG_HOME": str(self.directory),
+            "XDG_STATE_HOME": str(self.directory),
+        }
         self.run(f"namenode format --data nn --block-size {block_size}")
         self.namenode = self.start(
             "namenode --data nn --listen 127.0.0.1:0 --metrics-interval 5",

@@ -41,6 +41,7 @@ class Processes:
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.environment = os.environ | {
             "XDG_CONFIG_HOME": str(self.directory),
+            "XDG_STATE_HOME": str(self.directory),
             "BOOMFS_CONFIG": "",
             "LC_ALL": "C.UTF-8",
             "TZ": "UTC",

@@ -38,6 +38,7 @@ pub(crate) fn mount_unseen_with(env: &TestEnv, more: &[&str]) -> Result<Process>
         .arg("--data")
         .arg(env.path("data"))
         .args(more)
+        .env("XDG_STATE_HOME", env.path("state"))
         .env("XDG_CONFIG_HOME", env.path("config"));
     let mut mount = Process::start("a mount in a pid namespace", &mut command)?;
     mount.ready(MINUTE)?;

@@ -152,6 +152,7 @@ fn mount_helper_mounts_and_remounts() -> Result<()> {
         let mut mount = Command::new(&helper);
         mount.arg(namenode.context("no address")?).arg(&place);
         mount.env("XDG_CONFIG_HOME", env.path("config"));
+        mount.env("XDG_STATE_HOME", env.path("state"));
         let ended = mount.args(["-n", "-o", options]).output()?;
         assert!(ended.stdout.is_empty(), "{ended:?}");
         Ok(ended.status.success())

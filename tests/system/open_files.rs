@@ -42,6 +42,7 @@ fn limited_cluster(env: &TestEnv) -> Result<Process> {
         .args(["-c", &script, env!("CARGO_BIN_EXE_boomfs")])
         .arg(env.mountpoint("mnt")?)
         .env("XDG_CONFIG_HOME", env.path("config"))
+        .env("XDG_STATE_HOME", env.path("state"))
         .current_dir(env.path("."));
     let mut up = Process::start("boomfs up", &mut command)?;
     up.ready(MINUTE)?;

@@ -25,6 +25,7 @@ fn there(env: &TestEnv, namespace: &str, args: &[&str]) -> Result<Process> {
     inside
         .args(args)
         .current_dir(env.path("."))
+        .env("XDG_STATE_HOME", env.path("state"))
         .env("XDG_CONFIG_HOME", env.path("config-there"));
     Process::start("a command there", &mut inside)
 }

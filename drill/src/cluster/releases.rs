@@ -68,6 +68,7 @@ impl Cluster {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         command.env("XDG_CONFIG_HOME", &self.plan.config);
+        command.env("XDG_STATE_HOME", &self.plan.config);
         command.env("BOOMFS_NAMENODES", self.addrs().join(","));
         command.env("BOOMFS", &self.plan.binary);
         let what = format!("probe `{script}`");
