@@ -34,7 +34,14 @@ fn the_next_mount_stores_the_journal_of_a_killed_one() -> Result<()> {
     let mut cluster = MultiProcess::start(&env, 1)?;
     sh(&env, &format!("{SOURCE}; mkdir mnt/copy"))?;
     cluster.datanodes[0].signal(Signal::STOP)?;
-    sh(&env, "cp source/* mnt/copy")?;
+    // A close waits for the DataNode if the file's creation was sent before its first write.
+    let copy = "for file in source/*; do cp $file mnt/copy & done; wait";
+    let _copying = Process::start("cp", &mut env.shell(copy))?;
+    let sizes = |dir| sh(&env, &format!("cd {dir}; stat -c '%n %s' *"));
+    eventually(MINUTE, "all writes", || {
+        ensure!(sizes("mnt/copy")? == sizes("source")?);
+        Ok(())
+    })?;
     ensure!(
         boomfs_fuse_mount::stats(&cluster.mountpoint)?
             .journal
