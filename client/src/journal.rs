@@ -5,7 +5,7 @@
 //! for a process that takes over the kernel's connection. `docs/FORMATS.md` specifies the files.
 //!
 //! **Invariant:** a record is in the page cache before its call returns or its command is sent. It is synced only before
-//! a session is reclaimed, so a power loss can cut the journal anywhere else. The NameNode has then run commands that the
+//! a session is reclaimed, so a power loss can cut off any later record. The NameNode has then run commands that the
 //! journal lacks, which the next process detects.
 
 pub mod call;

@@ -361,6 +361,9 @@ impl Backlog {
 
     /// Puts a file's unsynced writes back before those that are not stored: all, or those from its open overwrites on.
     fn rewind(&mut self, ino: Ino, is_whole: bool) {
+        if !is_whole && !self.has_open_overwrites(ino) {
+            return;
+        }
         let Some(mut kept) = self.unsynced.remove(&ino) else {
             return;
         };
