@@ -105,8 +105,11 @@ impl<W: Clone> Readahead<W> {
         {
             self.requests.retain(|_, request| request.window.is_some());
         }
-        self.follow(&range);
-        let (mut at, horizon) = (range.start, self.horizon(range.end, is_low_on_memory));
+        let horizon = match self.follow(&range) {
+            true => self.horizon(range.end, is_low_on_memory),
+            false => 0,
+        };
+        let mut at = range.start;
         // The reader reaches a window only after its earlier reads, which the kernel may have queued for seconds.
         while at < horizon && in_flight.max(at - range.start).div_ceil(WINDOW) < self.affordable {
             if let Some((_, request)) = self.covering(at) {
@@ -132,14 +135,18 @@ impl<W: Clone> Readahead<W> {
         parts
     }
 
-    /// Continues or ends the sequential run, and frees the windows that it has passed.
-    fn follow(&mut self, range: &Range<u64>) {
+    /// Continues or ends the sequential run, and frees the windows that it has passed. Returns whether the run has
+    /// advanced. A read behind it may be late, or the reader may be moving backwards.
+    fn follow(&mut self, range: &Range<u64>) -> bool {
         let tolerance = (REORDERING * (range.end - range.start).min(WINDOW)).max(WINDOW);
-        if self.next == 0 || range.start.abs_diff(self.next) > tolerance {
+        let is_behind = range.end <= self.next;
+        let is_new_pass =
+            self.next == 0 || is_behind && (range.start == 0 || self.requests.is_empty());
+        if is_new_pass || range.start.abs_diff(self.next) > tolerance {
             (self.run, self.next) = (0, range.end);
-            return;
+            return false;
         }
-        (self.run, self.next) = (self.run + 1, self.next.max(range.end));
+        (self.run, self.next) = (self.run + u64::from(!is_behind), self.next.max(range.end));
         self.requests.retain(|_, request| {
             let behind = range.start.saturating_sub(request.end);
             request
@@ -147,6 +154,7 @@ impl<W: Clone> Readahead<W> {
                 .take_if(|_| request.unread == 0 && behind >= WINDOW);
             behind < 2 * REORDERING * WINDOW
         });
+        !is_behind
     }
 
     /// Where readahead ends after a read up to `end`. It grows with the run, so short runs waste little.
@@ -276,6 +284,19 @@ mod tests {
                 ahead.read(n * WINDOW..(n + 1) * WINDOW, 0, in_flight, false, Some);
             }
             assert_eq!(ahead.windows().next().is_some(), expects_windows);
+        }
+    }
+
+    /// SQLite checks the pages of a table from the last to the first.
+    #[test]
+    fn descending_reads_do_not_fetch_the_same_windows_over_and_over() {
+        let size = 16 * WINDOW;
+        for stride in [4096, 3 * 4096, 16 * 4096] {
+            let reads = (0..size / stride)
+                .rev()
+                .map(|n| n * stride..n * stride + 4096);
+            let fetched: u64 = requests(reads).iter().map(|one| one.end - one.start).sum();
+            assert!(fetched < 3 * size, "{fetched} bytes with stride {stride}");
         }
     }
 
