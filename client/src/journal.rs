@@ -13,3 +13,5 @@ pub mod contents;
 pub mod layer;
 pub mod record;
 mod segments;
+#[cfg(test)]
+mod tests;

@@ -28,4 +28,4 @@ pub mod revoked;
 pub mod setattr;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

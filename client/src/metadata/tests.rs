@@ -147,7 +147,7 @@ fn named(base: u64, name: &str) -> At {
     }
 }
 
-fn attr(ino: u64, kind: Kind) -> Attr {
+pub(crate) fn attr(ino: u64, kind: Kind) -> Attr {
     Attr {
         ino: Ino(ino),
         kind,
