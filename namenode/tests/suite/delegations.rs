@@ -213,3 +213,18 @@ fn a_query_recalls_only_from_a_mount_that_cannot_flush() {
         assert!(c.rows("flush_wait").is_empty());
     }
 }
+
+#[test]
+fn a_delegated_command_keeps_a_time_that_is_slightly_ahead() {
+    let (mut c, mut a, mut other, d) = delegated();
+    c.pass(1);
+    let now = c.attr(&mut other, create(1, "before")).ctime;
+    // Each command advances the clock by a millisecond.
+    let ahead = now + 1_400_000;
+    assert_eq!(
+        c.attr(&mut a, applied_at(ahead, create(d, "f"))).mtime,
+        ahead
+    );
+    let far = c.attr(&mut a, applied_at(now + SECOND, create(d, "g")));
+    assert_eq!(far.mtime, now + 2_000_000);
+}
