@@ -28,7 +28,12 @@ impl Blocks {
             Err(error) if error.errno() == errno::ENOENT => return Ok(Fate::Durable),
             found => found?,
         };
-        if self.has_recorded_loss(file).await? {
+        // Only the first reply of a resumed session shows whether its journal is complete.
+        let may_be_cut_off = self.meta.journal.read(|saved| {
+            let kept = saved.unsynced.get(&ino);
+            kept.is_some_and(|kept| kept.may_be_cut_off && found.size < kept.attr.size)
+        });
+        if may_be_cut_off || self.has_recorded_loss(file).await? {
             return Ok(Fate::Lost);
         }
         let overlaps =

@@ -69,6 +69,8 @@ pub struct LeasedFile {
     /// From this offset on, the unsynced writes are all the data that the file has.
     sole_from: u64,
     pub open_overwrites: Option<OpenOverwrites>,
+    /// The journal has lost records after the unsynced writes, which may have cut the file off to restore it.
+    pub may_be_cut_off: bool,
     /// When the first of the unsynced writes was committed.
     pub committed_ns: i64,
     /// Another process has sent the writes, their sync has failed, or the file has changed. Only locating their blocks can
@@ -167,6 +169,7 @@ impl LeasedFile {
             shift: 0,
             sole_from: 0,
             open_overwrites: None,
+            may_be_cut_off: false,
             committed_ns: attr.ctime_ns,
             must_locate: false,
             locks: BTreeSet::new(),
@@ -488,6 +491,9 @@ impl Backlog {
         };
         self.suspect_operations(doubt);
         self.files.values_mut().for_each(|file| file.suspect(doubt));
+        for kept in self.unsynced.values_mut() {
+            kept.may_be_cut_off |= is_incomplete;
+        }
         for sent in std::mem::take(&mut self.sent).into_values() {
             if let Some(id) = sent.mark.operation
                 && let Some((_, doubt)) = self.operations.get_mut(&id)

@@ -257,6 +257,38 @@ fn a_successor_stores_an_overwrite_again_that_all_datanodes_have_lost() -> Resul
     Ok(())
 }
 
+/// S2.
+#[test]
+fn a_restoration_is_completed_although_the_journal_lacks_its_start() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let mut cluster = Cluster::start(&world, 3).await?;
+        let config = Config::new(vec![NAMENODE.to_owned()], "user");
+        let start = || Worker::start(world.node("user"), config.clone(), true);
+        let (mut worker, mut id) = (start().await?, 0..);
+        let mut call = async |call| worker.serve(id.next().unwrap_or(0), false, &call).await;
+        let log = call(Call::Create(in_root("log"))).await?;
+        call(Call::Append(log, record("any", 0))).await?;
+        call(Call::Close(log)).await?;
+        let (other, fate) = (cluster.client("look").await?, world.node("fate"));
+        fate.sleep(Duration::from_secs(2)).await;
+        let disk = world.seen("user");
+        for number in 1..=3 {
+            cluster.crash_datanode_with(number, Unsynced::Lost);
+            cluster.start_datanode(number).await?;
+        }
+        while other.getattr(&ROOT, log).await?.size > 0 {
+            ensure!(world.elapsed() < Duration::from_secs(30), "no truncation");
+        }
+        world.crash_with("user", Unsynced::Kept);
+        load_snapshot(&world, "user", &disk).await?;
+        start().await?.drain().await;
+        let expected = Files::from([("/log".into(), record("any", 0))]);
+        assert_eq!(read_all(&other).await?, expected);
+        Ok(())
+    })
+}
+
 #[test]
 fn a_file_is_closed_in_the_background_over_a_slow_link() -> Result<()> {
     let world = World::new(1);
