@@ -238,15 +238,23 @@ fn a_successor_stores_an_overwrite_again_that_all_datanodes_have_lost() -> Resul
             call(Call::Append(table, record("cut", 1))).await?;
             call(Call::Truncate(table, RECORD as u64)).await?;
         }
+        let (other, fate) = (cluster.client("look").await?, world.node("fate"));
+        let before = other.getattr(&ROOT, table).await?.mtime_ns;
         call(Call::Write(table, 0, record("new", 0))).await?;
-        world.node("fate").sleep(Duration::from_secs(2)).await;
+        while other.getattr(&ROOT, table).await?.mtime_ns == before {
+            fate.sleep(Duration::from_millis(100)).await;
+        }
+        // The journal records the reply to the commit with the next call.
+        fate.sleep(Duration::from_millis(100)).await;
+        call(Call::Mkdir(in_root("next"))).await?;
+        // A DataNode that outlived the writer would sync the overwrite.
+        (1..=3).for_each(|number| cluster.crash_datanode_with(number, Unsynced::Lost));
         world.crash_with("user", Unsynced::Kept);
         for number in 1..=3 {
-            cluster.crash_datanode_with(number, Unsynced::Lost);
             cluster.start_datanode(number).await?;
         }
         start().await?.drain().await;
-        let found = read_all(&cluster.client("look").await?).await?;
+        let found = read_all(&other).await?;
         assert_eq!(found, Files::from([("/table".into(), record("new", 0))]));
         anyhow::Ok(())
     };
