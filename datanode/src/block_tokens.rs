@@ -146,6 +146,12 @@ impl Authorizer {
                 grant,
                 ..
             }
+            | ToDataNode::ReadUnverified {
+                block,
+                generation,
+                grant,
+                ..
+            }
             | ToDataNode::ReadCoded {
                 block,
                 generation,
@@ -218,6 +224,7 @@ impl Authorizer {
             | ToDataNode::CountHoles { grant, .. }
             | ToDataNode::ReadChunks { grant, .. }
             | ToDataNode::ReadCoded { grant, .. }
+            | ToDataNode::ReadUnverified { grant, .. }
             | ToDataNode::Seek { grant, .. }
             | ToDataNode::Copy { grant, .. }
             | ToDataNode::Clone { grant, .. }

@@ -6,6 +6,7 @@
 //! * `downstream` connects to the next DataNode in a pipeline.
 //! * `block_tokens` verifies block access tokens.
 //! * `erasure` reads erasure-coded blocks, and writes and rebuilds their parts.
+//! * `sources` combines the intact chunks of corrupt replicas, and `reconstruction` stores the result.
 //! * `scrub` periodically verifies all replicas.
 //! * `link` sends block reports and heartbeats to a NameNode and executes its commands.
 //! * `namenodes` learns the NameNodes of the root partition, and `root_links` keeps links to them.
@@ -13,11 +14,11 @@
 //! * `reporter` queues incremental block reports for the links.
 //! * `revocations` stores the revoked certificates, which restored NameNodes ask for.
 //! * `read_rates` measures which blocks clients read most.
-//! * `quarantine` removes replaced corrupt replicas after a week.
+//! * `quarantine` removes corrupt files, which may have data that no other has, after a week.
 //!
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
 //! commands only from a block's own partition and with the highest ballot that it has stored for that partition, and
-//! never serves data that fails its checksum.
+//! never serves a client data that fails its checksum.
 
 mod block_tokens;
 mod body;
@@ -39,15 +40,18 @@ mod node;
 mod outgoing_copy;
 mod pacer;
 mod part_label;
+mod partial_chunks;
 mod partition_links;
 mod partitions;
 mod quarantine;
 mod read_rates;
+mod reconstruction;
 mod reporter;
 mod revocations;
 mod root_links;
 mod scrub;
 mod server;
+mod sources;
 mod store;
 mod stripe_cache;
 

@@ -588,7 +588,10 @@ impl Orders {
             Order::Delete { blocks } => blocks.iter().map(|(block, _)| *block).find(is_foreign),
             Order::Fence { blocks } => blocks.iter().map(|(block, ..)| *block).find(is_foreign),
             Order::FenceIfEqual { blocks } => blocks.iter().map(|of| of.block).find(is_foreign),
-            Order::Shorten { replicas } => replicas.iter().map(|r| r.block).find(is_foreign),
+            Order::FenceIfHashEqual { blocks } => blocks.iter().map(|of| of.block).find(is_foreign),
+            Order::Shorten { replicas } | Order::Hash { replicas } => {
+                replicas.iter().map(|r| r.block).find(is_foreign)
+            }
             Order::NotePositions { positions } => {
                 positions.iter().map(|at| at.block).find(is_foreign)
             }
@@ -656,6 +659,23 @@ impl Orders {
                     );
                 }
             }
+            Order::FenceIfHashEqual { blocks } => {
+                for order in blocks {
+                    let store = self.context.store.clone();
+                    spawn_fence(order.block, async move {
+                        store.fence_if_hash_equal(order).await
+                    });
+                }
+            }
+            Order::Hash { replicas } => {
+                for replica in replicas {
+                    let store = self.context.store.clone();
+                    spawn_fence(
+                        replica.block,
+                        async move { store.report_hash(replica).await },
+                    );
+                }
+            }
         }
     }
 }
@@ -666,7 +686,7 @@ fn spawn_fence(
 ) {
     boomfs_io::spawn(async move {
         if let Err(e) = fence.await {
-            tracing::warn!("cannot fence block {block}: {e}");
+            tracing::warn!("cannot compare or fence block {block}: {e}");
         }
     });
 }

@@ -1,4 +1,4 @@
-//! Expiry of quarantined replicas. They were corrupt and have been replaced, and are kept only for diagnosis.
+//! Expiry of quarantined replicas. They are corrupt, and what has replaced them lacks some of their data.
 
 use boomfs_io::{Io, watch};
 use std::io;

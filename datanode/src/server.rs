@@ -1,6 +1,7 @@
 //! The block server for clients and other DataNodes.
 
 mod coded;
+mod damaged;
 mod intake;
 mod new_blocks;
 mod pipeline;
@@ -16,8 +17,8 @@ use crate::store::{Chunks, detached};
 use boomfs_io::{ConnectionSlot, Listener, PeerAuth, Shares, Stream, UnauthenticatedSlots, watch};
 use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{
-    BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, ReplicaInfo, Seek,
-    ToDataNode, role,
+    BlockId, ClusterId, Failure, FromDataNode, Generation, MAX_READ, MAX_SYNCED, PART_GENERATION,
+    ReplicaInfo, Seek, ToDataNode, role,
 };
 use bytes::Bytes;
 use intake::{Budgets, Intake, Request};
@@ -356,6 +357,16 @@ impl Connection {
                     (answer, chunks.data.into())
                 })
             }
+            ToDataNode::ReadUnverified {
+                cluster,
+                block,
+                generation,
+                offset,
+                length,
+                ..
+            } => {
+                outlined(|| self.read_unverified(cluster, block, generation, offset, length)).await
+            }
             ToDataNode::Suspect { block, .. } => {
                 self.context.suspect(block);
                 return None;
@@ -461,6 +472,10 @@ impl Connection {
         self.context.check_cluster(cluster).await?;
         coded::check_length(block, length)?;
         let replica = self.context.store.get(block)?;
+        if generation != PART_GENERATION && replica.bad().is_some() {
+            return outlined(|| damaged::read(&self.context, replica, generation, offset, length))
+                .await;
+        }
         let work = async move {
             replica
                 .chunks(generation, offset, length, short_circuit)
@@ -472,6 +487,27 @@ impl Connection {
             .reads
             .count(block, chunks.data.len() as u64 + in_file);
         Ok(chunks)
+    }
+
+    async fn read_unverified(
+        &self,
+        cluster: ClusterId,
+        block: BlockId,
+        generation: Generation,
+        offset: u64,
+        length: u64,
+    ) -> Res<(FromDataNode, Bytes)> {
+        self.context.check_cluster(cluster).await?;
+        coded::check_length(block, length)?;
+        let replica = self.context.store.get(block)?;
+        let block_size = replica.layout.block_size;
+        let work = async move { replica.read_unverified(generation, offset, length).await };
+        let chunks = self.ask_disk(block, work).await?;
+        let answer = FromDataNode::Unverified {
+            checksums: chunks.crcs,
+            block_size,
+        };
+        Ok((answer, chunks.data.into()))
     }
 
     async fn count_holes(
@@ -498,6 +534,12 @@ impl Connection {
     ) -> Res<FromDataNode> {
         self.context.check_cluster(cluster).await?;
         let replica = self.context.store.get(block)?;
+        if replica.bad().is_some() {
+            // A damaged chunk must not pass for a hole.
+            let end = replica.layout.block_size.max(offset);
+            let offset = if what == Seek::Hole { end } else { offset };
+            return Ok(FromDataNode::Found { offset });
+        }
         let work = async move { replica.seek(generation, what, offset).await };
         let offset = self.ask_disk(block, work).await?;
         Ok(FromDataNode::Found { offset })

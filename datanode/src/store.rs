@@ -5,6 +5,7 @@
 
 mod bases;
 mod checkpoint;
+mod copies;
 mod fence;
 mod file_index;
 mod flush;
@@ -33,7 +34,6 @@ mod undelete;
 pub(crate) use identity::Identity;
 pub use identity::{FORMAT, cluster_of};
 pub(crate) use new_blocks::BlockWithData;
-use replica::Place;
 pub(crate) use replica::{Chunks, Replica, packet_matches};
 pub(crate) use segments::MAX_PACKED;
 pub(crate) use shared::Shared;
@@ -48,7 +48,7 @@ use layout::{CHUNK64, Header, Layout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 pub(crate) struct Options {
@@ -90,7 +90,10 @@ pub(crate) struct Store {
     /// When replicas were shortened, in monotonic ns, and their lengths before.
     shortened: Mutex<BTreeMap<(BlockId, Generation), (u64, u64)>>,
     /// Replicas whose headers were corrupt at startup.
-    unreadable: Vec<BlockId>,
+    unreadable: Mutex<BTreeSet<BlockId>>,
+    /// Each allows one replica to be hashed at a time. Readers wait for the first, and not behind the fences.
+    hashing: tokio::sync::Mutex<()>,
+    fence_hashing: tokio::sync::Mutex<()>,
     /// Distinguishes this process from others that have used the directory or a copy of it.
     run: u64,
     /// The journal's next LSN as it was found at startup.
@@ -167,8 +170,14 @@ impl Store {
             unsaved_positions: tokio::sync::Mutex::default(),
             positions_len: AtomicU64::new(0),
             reviewing: tokio::sync::RwLock::default(),
-            unreadable,
+            unreadable: Mutex::new(BTreeSet::from_iter(unreadable)),
+            hashing: tokio::sync::Mutex::default(),
+            fence_hashing: tokio::sync::Mutex::default(),
         })
+    }
+
+    fn is_unreadable(&self, block: BlockId) -> bool {
+        lock(&self.unreadable).contains(&block)
     }
 
     pub fn shared(&self) -> &Arc<Shared> {
@@ -371,7 +380,7 @@ impl Store {
             .map_err(|e| disk("cannot quarantine the bad replica", block, &e))
     }
 
-    /// Moves replicas to the trash, except those newer than the given generation.
+    /// Moves replicas to the trash, except those newer than the given generation. With 0, only a bad one is moved.
     pub async fn delete(&self, blocks: &[(BlockId, Generation)]) -> Res<()> {
         let (mut gone, mut last) = (Vec::new(), None);
         let mut outcome = Ok(());
@@ -407,13 +416,14 @@ impl Store {
         retired.retain(|(record, _)| self.get(record.block).is_err());
         for (block, max) in blocks {
             let Ok(replica) = self.get(*block) else {
+                self.delete_unreadable(*block).await?;
                 // The NameNode misses a deletion that reaches it in one tick with an earlier block report.
                 if retired.iter().all(|(record, _)| record.block != *block) {
                     self.shared.reporter.gone(*block);
                 }
                 continue;
             };
-            if replica.generation() > *max {
+            if replica.generation() > *max && (max.0 > 0 || replica.bad().is_none()) {
                 continue;
             }
             if let Some(record) = replica.retire().await {
@@ -440,6 +450,22 @@ impl Store {
         Ok(Some(lsn))
     }
 
+    async fn delete_unreadable(&self, block: BlockId) -> Res<()> {
+        if self.is_unreadable(block) {
+            let (path, record) = (
+                self.shared.names.replica(block),
+                Record {
+                    block,
+                    ..Record::default()
+                },
+            );
+            let thrown = self.shared.disk_space.throw(&path, &record, 0).await;
+            thrown.map_err(|e| disk("cannot delete the unreadable replica", block, &e))?;
+            lock(&self.unreadable).remove(&block);
+        }
+        Ok(())
+    }
+
     async fn trash(&self, record: &Record, replica: &Replica) {
         let in_base = self.release_bases(record.block).await;
         let bytes = replica.footprint().saturating_sub(in_base);
@@ -456,57 +482,6 @@ impl Store {
         }
     }
 
-    /// Opens an incoming copy, which stays invisible until [`Store::finish_copy`].
-    pub async fn open_copy(
-        &self,
-        block: BlockId,
-        generation: Generation,
-        block_size: u64,
-    ) -> Res<Writer> {
-        self.shared.check()?;
-        if let Ok(replica) = self.get(block)
-            && replica.bad().is_none()
-            && replica.generation() > generation
-        {
-            let why = format!(
-                "block {block}: the existing replica is newer than the incoming copy (generation {generation})"
-            );
-            return Err(fail(crate::errno::ESTALE, why));
-        }
-        let header = new_header(block, generation, block_size)?;
-        self.shared.take_space(CHUNK64, block).await?;
-        let number = self.copies.fetch_add(1, Ordering::Relaxed);
-        let directory = self.shared.names.copies();
-        let path = directory.join(format!("{:016x}.{}.{number}", block.0, generation.0));
-        let made = async {
-            self.shared.io.create_dir_all(&directory).await?;
-            let replica = Replica::new(&self.shared, Place::Copy(path), header, 0, true);
-            let Some(replica) = replica else {
-                return Err(io::ErrorKind::InvalidInput.into());
-            };
-            replica.make_file().await?;
-            Ok(replica)
-        };
-        let replica = made
-            .await
-            .inspect_err(|_| self.shared.disk_space.give(CHUNK64))
-            .map_err(|e| disk("cannot create a file for the incoming copy", block, &e))?;
-        let token = replica.adopt(generation, None, block_size).await?;
-        Ok(Writer {
-            replica: Arc::new(replica),
-            token,
-        })
-    }
-
-    /// Discards an incomplete copy.
-    pub async fn drop_copy(&self, copy: &Replica) {
-        if let Some(path) = copy.copy_path()
-            && copy.retire().await.is_some()
-        {
-            self.discard(copy, &path).await;
-        }
-    }
-
     /// Removes the file of a replica that never came into service, and releases its space.
     async fn discard(&self, replica: &Replica, path: &Path) {
         self.shared.disk_space.give(replica.footprint());
@@ -516,62 +491,6 @@ impl Store {
         {
             tracing::warn!("cannot remove {}: {e}", path.display());
         }
-    }
-
-    /// Syncs a complete copy and installs it as the block's replica.
-    pub async fn finish_copy(&self, copy: &Replica) -> Res<Arc<Replica>> {
-        let Some(from) = copy.copy_path() else {
-            return Err(fail(
-                EINVAL,
-                format!("block {}: the replica is not an incoming copy", copy.block),
-            ));
-        };
-        let (block, header) = (copy.block, copy.finish().await?);
-        let _turn = self.turn(block).await;
-        let failed = |e: io::Error| disk("cannot move the incoming copy into place", block, &e);
-        let directory = self.ensure_block_dir(block).await.map_err(failed)?;
-        if let Ok(there) = self.get(block) {
-            if there.bad().is_some() {
-                self.move_aside(&there).await?;
-            } else if there.is_as_good(header.generation, header.synced) {
-                // Another copy or a client's pipeline got there first.
-                return Ok(there);
-            } else if let Some(record) = there.retire().await {
-                lock(&self.index).remove(&block);
-                self.shared.commit(&record).await?;
-                self.trash(&record, &there).await;
-            }
-        }
-        let io = &self.shared.io;
-        if let Err(e) = io.rename(&from, &self.shared.names.replica(block)).await {
-            self.shared.reporter.gone(block);
-            return Err(failed(e));
-        }
-        let synced = self
-            .shared
-            .persist("sync a directory", || io.sync_dir(&directory));
-        synced.await.map_err(failed)?;
-        // This record overrides earlier deletions. It must follow the directory sync: otherwise a power failure could
-        // restore the old file, which recovery would mistake for the copy.
-        let record = Record {
-            block,
-            generation: header.generation,
-            block_size: header.block_size,
-            synced: header.synced,
-            applied: true,
-            ..Record::default()
-        };
-        self.shared.commit(&record).await?;
-        let replica = Replica::new(&self.shared, Place::Home, header, header.synced, false);
-        let replica = Arc::new(
-            replica
-                .ok_or_else(|| fail(EINVAL, format!("block {block}: invalid block size")))?
-                .with_holes(copy.holes()),
-        );
-        lock(&self.index).insert(block, replica.clone());
-        copy.moved();
-        count(&self.shared.metrics.copies_received);
-        Ok(replica)
     }
 }
 

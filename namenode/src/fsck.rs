@@ -6,14 +6,11 @@ const RULES: &str = include_str!("queries/fsck.olg");
 /// Starts a check in the rule file, and is followed by its name.
 const HEADING: &str = "\n// Check ";
 
-/// Starts the rules of a check that need relations which release 0.1.2 lacks.
-const SINCE_0_2: &str = "// Since release 0.2.0.\n";
+/// Starts the rules of a check that need relations which the previous release lacks.
+const SINCE_THIS_RELEASE: &str = "// Since release 0.4.0.\n";
 
-/// A query that returns a row if the NameNode has the relations of the check `stripes`.
-pub const HAS_STRIPES: &str = "? r(Kind) :- sys_relation(\"stripe\", Kind);";
-
-/// A query that returns a row if the NameNode has all relations that the other checks use.
-pub const IS_CURRENT_RELEASE: &str = "? r(Kind) :- sys_relation(\"rolled_back\", Kind);";
+/// A query that returns a row if the NameNode has all relations that the checks use.
+pub const IS_CURRENT_RELEASE: &str = "? r(Kind) :- sys_relation(\"unreadable_range\", Kind);";
 
 /// One check.
 #[derive(Clone, Copy, Debug)]
@@ -32,10 +29,14 @@ pub fn checks() -> impl Iterator<Item = Check> {
 }
 
 impl Check {
-    /// The check without the rules that a NameNode of release 0.1.2 cannot run.
+    /// The check without the rules that a NameNode of the previous release cannot run.
     #[must_use]
     pub fn for_earlier_release(self) -> Check {
-        let rules = self.rules.split(SINCE_0_2).next().unwrap_or_default();
+        let rules = self
+            .rules
+            .split(SINCE_THIS_RELEASE)
+            .next()
+            .unwrap_or_default();
         Check { rules, ..self }
     }
 

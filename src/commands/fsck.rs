@@ -101,8 +101,7 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
         .await?
         .rows
         .is_empty();
-    let has_stripes = !client.query(fsck::HAS_STRIPES, 1).await?.rows.is_empty();
-    for mut check in fsck::checks().filter(|check| has_stripes || check.name != "stripes") {
+    for mut check in fsck::checks() {
         if is_earlier {
             check = check.for_earlier_release();
         }

@@ -38,6 +38,8 @@ pub struct Cluster {
     world: World,
     namenode: Option<Server>,
     datanodes: BTreeMap<u32, DataNode>,
+    /// That of the DataNodes that are started from now on.
+    pub capacity: Option<u64>,
 }
 
 impl Cluster {
@@ -47,6 +49,7 @@ impl Cluster {
             world: world.clone(),
             namenode: None,
             datanodes: BTreeMap::new(),
+            capacity: None,
         };
         cluster.start_namenode().await?;
         for number in 1..=datanodes {
@@ -80,6 +83,7 @@ impl Cluster {
         let mut config =
             boomfs_datanode::Config::new("/datanode", listen, vec![NAMENODE.to_owned()]);
         host.clone_into(&mut config.site.host);
+        config.capacity = self.capacity;
         let node = DataNode::start(self.world.node(&name), config).await?;
         ensure!(node.registered(TIMEOUT).await, "{name} is not registered");
         self.datanodes.insert(number, node);

@@ -2,8 +2,7 @@
 
 #[path = "corruption.rs"]
 mod corruption;
-#[path = "replica_files.rs"]
-mod replica_files;
+use crate::replica_files;
 
 use crate::cluster::bootstrap_once;
 use crate::faults::Fault;

@@ -3,12 +3,14 @@
 //! A run depends only on its seed, so every failure can be reproduced.
 
 mod backpressure;
+mod bit_rot;
 mod call_pairs;
 mod change_log;
 mod checkpoint_transfer;
 mod client_crashes;
 mod clocks;
 mod cluster;
+mod damaged_namenode;
 mod data_loss;
 mod delegations;
 mod erasure;
@@ -36,9 +38,11 @@ mod overload;
 mod partial_failures;
 mod partitions;
 mod paths;
+mod policies;
 mod publishing;
 mod queries;
 mod referrals;
+mod replica_files;
 mod rollback;
 mod seeds;
 mod shortage;

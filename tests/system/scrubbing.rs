@@ -57,6 +57,8 @@ fn scrub_repairs_corruption_in_unread_data() -> Result<()> {
             false => bail!("it is as it was"),
         }
     })?;
-    ensure!(files(&node.join("quarantine"))?.len() == 1);
+    // The corrupt file had nothing that the new one lacks.
+    ensure!(files(&node.join("quarantine"))?.is_empty());
+    ensure!(files(&node.join("trash"))?.len() == 1);
     Ok(())
 }

@@ -98,19 +98,13 @@ impl<'a> Fetch<'a> {
                 if range.start >= end {
                     return Ok(gathered.freeze());
                 }
-                let is_lost = |(from, len): &&(u64, u64)| {
-                    *from < end && range.start < from.saturating_add(*len)
-                };
-                if let Some((from, len)) = locations.lost.iter().find(is_lost) {
+                if let Err(lost) = locations.require_not_lost(layout.ino, range.start..end) {
                     // The loss record may have been removed since the locations were cached.
                     if !std::mem::replace(&mut asked_again, true) {
                         layout.expire();
                         continue;
                     }
-                    let why = format!(
-                        "{len} bytes at offset {from} were lost in a crash; see `boomfs lost`"
-                    );
-                    return Err(Error::data(errno::EIO, what, why));
+                    return Err(lost);
                 }
                 let permit = self.pool.budgets.reads.admit(io, &mut self.deadline).await;
                 let outcome = self
@@ -134,9 +128,7 @@ impl<'a> Fetch<'a> {
                     why = failed.reasons.join("; ");
                 }
                 if failed.all_answered && wrong_rounds >= limits::READ_ROUNDS {
-                    let why = format!(
-                        "no replica has valid data: {why}; see `boomfs status` for missing blocks"
-                    );
+                    let why = format!("no replica has valid data: {why}; see `boomfs fsck`");
                     return Err(Error::data(errno::EIO, what, why));
                 }
                 if !backoff.wait_within(io, self.deadline).await {

@@ -19,11 +19,25 @@ pub struct Locations {
     pub block_size: u64,
     /// The blocks by offset; holes are absent.
     pub blocks: BTreeMap<u64, LocatedBlock>,
-    /// Offset and length of each range that was lost in a crash.
+    /// Offset and length of each range that no DataNode has.
     pub lost: Vec<(u64, u64)>,
 }
 
 impl Locations {
+    /// Fails with EIO if some of a range is lost.
+    pub fn require_not_lost(&self, ino: Ino, range: Range<u64>) -> Result<(), Error> {
+        let overlaps = |(from, len): &&(u64, u64)| {
+            *from < range.end && range.start < from.saturating_add(*len)
+        };
+        self.lost
+            .iter()
+            .find(overlaps)
+            .map_or(Ok(()), |(from, len)| {
+                let why = format!("{len} bytes at offset {from} were lost; see `boomfs fsck`");
+                Err(Error::data(errno::EIO, Subject::ino("read", ino), why))
+            })
+    }
+
     /// Converts the reply to [`ReadOp::Locate`].
     pub fn of(ino: Ino, answer: Answer) -> Result<Locations, Error> {
         match answer {

@@ -256,7 +256,9 @@ impl State {
                     Seek::Hole => u64::MAX,
                 },
             },
-            ToDataNode::ReadCoded { .. } | ToDataNode::Probe { .. } => return Reply::Cut,
+            ToDataNode::ReadCoded { .. }
+            | ToDataNode::ReadUnverified { .. }
+            | ToDataNode::Probe { .. } => return Reply::Cut,
             ToDataNode::Suspect { block, .. } => {
                 me.suspected.push(block);
                 return Reply::Nothing;

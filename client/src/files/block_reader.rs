@@ -3,11 +3,10 @@
 use crate::blocks::chunks::{ChunkRead, Chunks, OpenReplica};
 use crate::blocks::fetch::{Fetch, LocalBlocks, Written};
 use crate::blocks::layout::{Layout, Locations};
-use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::layer::Files;
 use crate::sync::Mutex;
-use boomfs_wire::{BlockId, Ino, errno};
+use boomfs_wire::{BlockId, Ino};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -88,18 +87,7 @@ impl BlockReader {
     /// # Errors
     /// As [`FileReader::read_at`](crate::FileReader::read_at).
     pub async fn read(&self, range: Range<u64>) -> Result<Chunks, Error> {
-        let overlaps =
-            |(from, len): &(u64, u64)| *from < range.end && range.start < from.saturating_add(*len);
-        let lost = self.locations.lock().lost.iter().copied().find(overlaps);
-        if let Some((from, len)) = lost {
-            let why =
-                format!("{len} bytes at offset {from} were lost in a crash; see `boomfs lost`");
-            return Err(Error::data(
-                errno::EIO,
-                Subject::ino("read", self.layout.ino),
-                why,
-            ));
-        }
+        (self.locations.lock()).require_not_lost(self.layout.ino, range.clone())?;
         let chunks = ChunkRead::new(&self.open);
         let fetch = Fetch {
             meta: &self.files.meta,

@@ -2,7 +2,9 @@
 //! parts. No I/O.
 
 use crate::errno::{EIO, Res, fail};
-use boomfs_wire::ErasureCode;
+use crate::part_label::chunk_checksums;
+use crate::partial_chunks::PartialChunks;
+use boomfs_wire::{CHUNK, ErasureCode};
 use bytes::Bytes;
 
 /// The library's work area is up to 32 times this size. Each call also has a fixed cost.
@@ -52,8 +54,52 @@ pub(super) fn decode(code: ErasureCode, parts: &[(usize, Bytes)]) -> Res<Vec<Byt
     Ok(restored.into_iter().enumerate().map(part).collect())
 }
 
+/// The chunks of one part that enough of these others have.
+pub(super) fn rebuild_chunks(
+    code: ErasureCode,
+    parts: &[(usize, PartialChunks)],
+    index: usize,
+    length: u64,
+) -> Res<PartialChunks> {
+    let sources_of = |chunk| {
+        let intact = parts
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, part))| part.has(chunk));
+        Vec::from_iter(intact.map(|(place, _)| place).take(code.data as usize))
+    };
+    let sources = Vec::from_iter((0..length as usize / CHUNK).map(sources_of));
+    let (mut data, mut crcs, mut intact) = (Vec::new(), Vec::new(), Vec::new());
+    for run in sources.chunk_by(|one, other| one == other) {
+        let bytes = data.len()..data.len() + run.len() * CHUNK;
+        let given = run
+            .first()
+            .into_iter()
+            .flatten()
+            .filter_map(|place| parts.get(*place));
+        let given =
+            Vec::from_iter(given.map(|(other, part)| (*other, part.data.slice(bytes.clone()))));
+        let is_enough = given.len() == code.data as usize;
+        if is_enough {
+            let rebuilt = rebuild(code, &given, index)?;
+            crcs.extend(chunk_checksums(&rebuilt));
+            data.extend_from_slice(&rebuilt);
+        }
+        data.resize(bytes.end, 0);
+        crcs.resize(bytes.end / CHUNK, 0);
+        intact.resize(bytes.end / CHUNK, is_enough);
+    }
+    let failures = parts.iter().flat_map(|(_, part)| part.failures.clone());
+    Ok(PartialChunks {
+        data: data.into(),
+        failures: failures.collect(),
+        crcs,
+        intact,
+    })
+}
+
 /// One part, from enough others.
-pub(super) fn rebuild(code: ErasureCode, parts: &[(usize, Bytes)], index: usize) -> Res<Bytes> {
+fn rebuild(code: ErasureCode, parts: &[(usize, Bytes)], index: usize) -> Res<Bytes> {
     let mut all = decode(code, parts)?;
     if index >= all.len() {
         all.extend(encode(code, &all)?);

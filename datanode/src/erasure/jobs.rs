@@ -1,20 +1,21 @@
 //! The work on stripes that a leader orders.
 
 use super::codec;
-use super::reader::{Checked, StripeReader};
+use super::reader::StripeReader;
 use crate::context::Context;
 use crate::errno::{EAGAIN, EINVAL, EIO, Res, fail};
 use crate::mutex::lock;
 use crate::outgoing_copy::OutgoingCopy;
 use crate::part_label::{Label, chunk_checksums, piece_checksums};
+use crate::partial_chunks::PartialChunks;
+use crate::reconstruction::{Reconstruction, combine_replicas, steps};
 use crate::store::Replica;
 use boomfs_wire::{
-    BlockId, CodingState, CodingTask, Generation, LocatedStripe, MAX_READ, PART_GENERATION, Stripe,
-    ToNameNode,
+    BlockId, CodingState, CodingTask, ErasureCode, LocatedStripe, MAX_READ, PART_GENERATION,
+    Stripe, ToNameNode,
 };
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::future::{BoxFuture, try_join_all};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,6 +49,9 @@ async fn run(context: Arc<Context>, id: BlockId, task: CodingTask, located: Loca
         if task == CodingTask::Encode {
             return encode(&context, &located).await;
         }
+        if let (ErasureCode::NONE, [replicas]) = (located.stripe.code, located.parts.as_slice()) {
+            return combine_replicas(&context, replicas).await.map(|()| 0);
+        }
         let reader = StripeReader::open(&context, located).await?;
         match task {
             CodingTask::Rebuild => rebuild(&context, &reader, id).await?,
@@ -68,18 +72,12 @@ async fn run(context: Arc<Context>, id: BlockId, task: CodingTask, located: Loca
     report(match outcome {
         Ok(digest) => CodingState::Done { digest },
         Err(failure) => {
-            tracing::warn!("erasure coding of block {block} failed ({task:?}): {failure}");
+            tracing::warn!("block {block}: the task {task:?} has failed: {failure}");
             CodingState::Failed {
                 why: failure.message,
             }
         }
     });
-}
-
-fn steps(length: u64, step: u64) -> impl Iterator<Item = Range<u64>> + Send {
-    (0..length)
-        .step_by(step as usize)
-        .map(move |start| start..length.min(start + step))
 }
 
 /// A range of each data part, from the block's replica.
@@ -163,8 +161,16 @@ async fn verify(context: &Context, reader: &StripeReader) -> Res<()> {
     let (block, code, data) = (stripe.block, stripe.code, stripe.code.data as usize);
     let replica = context.store.get(block)?;
     for range in steps(stripe.part_bytes(), STEP) {
-        let reads =
-            Vec::from_iter((0..code.parts()).map(|index| reader.fetch(index, range.clone())));
+        let read = |index| {
+            let range = range.clone();
+            async move {
+                reader
+                    .fetch(index, range.clone())
+                    .await
+                    .require(block, range.start)
+            }
+        };
+        let reads = Vec::from_iter((0..code.parts()).map(read));
         context
             .copy_pacer
             .admit(
@@ -210,77 +216,43 @@ async fn rebuild(context: &Context, reader: &StripeReader, part: BlockId) -> Res
     let size = stripe.part_bytes() + stripe.label_bytes();
     let mut ranges = Vec::from_iter(steps(stripe.part_bytes(), MAX_READ));
     ranges.push(stripe.part_bytes()..size);
-    let read = |range: Range<u64>| async move {
-        if range.start == stripe.part_bytes() {
-            return Ok((Bytes::from(label.clone()), chunk_checksums(label)));
-        }
-        let traffic = u64::from(stripe.code.data) * (range.end - range.start);
-        context
-            .copy_pacer
-            .admit(&context.io, traffic as usize)
-            .await;
-        reader.compute(index as usize, range).await
+    let read = |range: Range<u64>| -> BoxFuture<_> {
+        Box::pin(async move {
+            if range.start == stripe.part_bytes() {
+                let label = (Bytes::from(label.clone()), chunk_checksums(label));
+                return Ok(PartialChunks::complete(label));
+            }
+            let traffic = u64::from(stripe.code.data) * (range.end - range.start);
+            (context.copy_pacer.admit(&context.io, traffic as usize)).await;
+            reader.compute_or_fetch(index as usize, range).await
+        })
     };
-    store(
-        context,
-        (part, PART_GENERATION),
-        size,
-        ranges
-            .into_iter()
-            .map(|range| Box::pin(read(range)))
-            .collect(),
-    )
-    .await
+    let reconstruction = Reconstruction {
+        block: part,
+        generation: PART_GENERATION,
+        block_size: size,
+        ranges,
+        read: &read,
+    };
+    reconstruction.run(context).await
 }
 
 async fn decode(context: &Context, reader: &StripeReader) -> Res<()> {
     let stripe = reader.stripe();
-    let read = |range: Range<u64>| async move {
-        let length = range.end - range.start;
-        context.copy_pacer.admit(&context.io, length as usize).await;
-        let chunks = reader.chunks(range.start, length, false).await?;
-        Ok((chunks.data.into(), chunks.crcs))
+    let read = |range: Range<u64>| -> BoxFuture<_> {
+        Box::pin(async move {
+            let length = range.end - range.start;
+            context.copy_pacer.admit(&context.io, length as usize).await;
+            let chunks = reader.chunks(range.start, length, false).await?;
+            Ok(PartialChunks::complete((chunks.data.into(), chunks.crcs)))
+        })
     };
-    let reads = steps(stripe.length, MAX_READ)
-        .map(|range| Box::pin(read(range)))
-        .collect();
-    store(
-        context,
-        (stripe.block, stripe.generation),
-        reader.label().block_size,
-        reads,
-    )
-    .await
-}
-
-/// Stores and reports a replica that consists of the results of these reads.
-async fn store(
-    context: &Context,
-    (block, generation): (BlockId, Generation),
-    block_size: u64,
-    reads: Vec<impl Future<Output = Res<Checked>>>,
-) -> Res<()> {
-    let copy = context
-        .store
-        .open_copy(block, generation, block_size)
-        .await?;
-    let stored = async {
-        let (mut reads, mut offset) = (stream::iter(reads).buffered(2), 0);
-        while let Some(read) = reads.next().await {
-            let (data, checksums) = read?;
-            let length = data.len() as u64;
-            copy.replica
-                .write(copy.token, offset, data, &checksums)
-                .await?;
-            offset += length;
-            context.coding.steps.fetch_add(1, Ordering::Relaxed);
-        }
-        context.store.finish_copy(&copy.replica).await
+    let reconstruction = Reconstruction {
+        block: stripe.block,
+        generation: stripe.generation,
+        block_size: reader.label().block_size,
+        ranges: steps(stripe.length, MAX_READ).collect(),
+        read: &read,
     };
-    let stored = stored.await;
-    context.store.drop_copy(&copy.replica).await;
-    if let Some(info) = stored?.info() {
-        context.reporter.changed_now(info);
-    }
-    Ok(())
+    reconstruction.run(context).await
 }

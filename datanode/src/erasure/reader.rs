@@ -1,17 +1,18 @@
-//! Reads ranges of a stripe's parts, or of its block. A part that cannot be read is computed from the others.
+//! Reads ranges of a stripe's parts, or of its block. Chunks that cannot be read are computed from the other parts.
 
 use super::codec;
 use crate::body::Body;
 use crate::context::Context;
-use crate::errno::{EHOSTUNREACH, EINVAL, EIO, ENOENT, ESTALE, ETIMEDOUT, Res, fail};
-use crate::part_label::{Label, chunk_checksums};
-use crate::store::{Chunks, detached};
+use crate::errno::{EINVAL, EIO, ENOENT, ESTALE, Res, fail};
+use crate::part_label::Label;
+use crate::partial_chunks::PartialChunks;
+use crate::sources::{self, SILENCE};
+use crate::store::Chunks;
 use crate::stripe_cache::OpenStripe;
 use boomfs_wire::{
     BlockId, CHUNK, FromDataNode, Generation, LocatedBlock, LocatedStripe, MAX_READ, NodeAddr,
-    NodeId, PART_GENERATION, PIECE, Stripe, ToDataNode, ToNameNode, chunk_checksum,
+    NodeId, PART_GENERATION, PIECE, Seek, Stripe, ToDataNode, chunk_checksum,
 };
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
@@ -19,76 +20,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the leader, a disk or a peer may be silent. It is shorter than a client's timeout.
-const SILENCE: Duration = Duration::from_secs(4);
 /// After so long without a completed read, a further part is read.
 const HEDGE: Duration = Duration::from_secs(1);
 
-/// Data with its chunk checksums.
-pub(super) type Checked = (Bytes, Vec<u32>);
+const CHUNKS_PER_PIECE: usize = PIECE as usize / CHUNK;
 
 #[derive(Clone)]
 pub(crate) struct StripeReader {
     context: Arc<Context>,
     open: Arc<OpenStripe>,
-}
-
-/// Reads whole chunks of a part from this DataNode, or else from one of its holders.
-async fn read_part(context: &Context, part: &LocatedBlock, range: Range<u64>) -> Res<Checked> {
-    let (io, block, length) = (&context.io, part.block, range.end - range.start);
-    let mut outcome = Err(fail(
-        EHOSTUNREACH,
-        format!("part {block} is on no live DataNode"),
-    ));
-    let identity = context.store.identity().await;
-    if let Ok(replica) = context.store.get(block) {
-        let read =
-            detached(async move { replica.part(PART_GENERATION, range.start, length).await });
-        let late = |e| {
-            Err(fail(
-                ETIMEDOUT,
-                format!("part {block}: cannot read from the disk: {e}"),
-            ))
-        };
-        outcome = io.timeout(SILENCE, read).await.unwrap_or_else(late);
-    }
-    let mut holders = part
-        .nodes
-        .iter()
-        .filter(|holder| holder.node != identity.node);
-    while outcome.is_err()
-        && let Some(holder) = holders.next()
-    {
-        let read = ToDataNode::Read {
-            cluster: identity.cluster,
-            block,
-            generation: PART_GENERATION,
-            offset: range.start,
-            length,
-            grant: part.grant.clone(),
-        };
-        outcome = match context
-            .ask_peer(holder, &read, &Body::empty(), SILENCE)
-            .await
-        {
-            Ok((FromDataNode::Data { checksums, .. }, data))
-                if data.len() as u64 == length && chunk_checksums(&data) == checksums =>
-            {
-                Ok((data, checksums))
-            }
-            Ok(_) => Err(fail(
-                EIO,
-                format!("part {block}: DataNode {} sent corrupt data", holder.node),
-            )),
-            Err(failure) => {
-                if matches!(failure.errno, EHOSTUNREACH | ETIMEDOUT) {
-                    context.stripes.note_failure(holder.node, io.mono_ns());
-                }
-                Err(failure)
-            }
-        };
-    }
-    outcome
 }
 
 /// The indexes of the parts, the cheapest to read first.
@@ -118,22 +58,14 @@ impl StripeReader {
         block: BlockId,
         generation: Generation,
     ) -> Res<StripeReader> {
-        let ask_leader = async || {
-            let reply = context.stripes.expect_reply(block);
-            context
-                .reporter
-                .tell_leader(block, &ToNameNode::LocateStripe { block });
-            match context.io.timeout(SILENCE / 2, reply).await {
-                Ok(Ok(Some(located))) => Ok(StripeReader::open(context, located).await?.open),
-                Ok(Ok(None)) => Err(fail(
-                    ENOENT,
-                    format!("block {block}: no replica on this DataNode"),
-                )),
-                _ => Err(fail(
-                    EHOSTUNREACH,
-                    format!("block {block}: no leader has named its parts"),
-                )),
+        let ask_leader = async || match sources::locate(context, block).await? {
+            Some(located) if located.stripe.code.is_valid() => {
+                Ok(StripeReader::open(context, located).await?.open)
             }
+            _ => Err(fail(
+                ENOENT,
+                format!("block {block}: no replica on this DataNode"),
+            )),
         };
         let slot = context.stripes.slot(block, context.io.mono_ns());
         let open = slot.get_or_try_init(ask_leader).await?.clone();
@@ -150,51 +82,44 @@ impl StripeReader {
         })
     }
 
-    /// Reads the label from one of the parts.
+    /// Reads the label, which all parts have.
     pub(super) async fn open(
         context: &Arc<Context>,
         LocatedStripe { stripe, parts }: LocatedStripe,
     ) -> Res<StripeReader> {
         let block = stripe.block;
-        let mut failure = fail(
-            EINVAL,
-            format!("block {block}: the leader has described an invalid stripe"),
-        );
         if !stripe.code.is_valid() || parts.len() != stripe.code.parts() {
-            return Err(failure);
+            let why = format!("block {block}: the leader has described an invalid stripe");
+            return Err(fail(EINVAL, why));
         }
         let range = stripe.part_bytes()..stripe.part_bytes() + stripe.label_bytes();
-        for part in nearest_first(context, &parts)
-            .await
-            .into_iter()
-            .filter_map(|index| parts.get(index))
-        {
-            let label = read_part(context, part, range.clone()).await;
-            match label.map(|(bytes, _)| Label::parse(bytes.to_vec())) {
-                Ok(Some(label))
-                    if stripe == label.stripe
-                        || stripe
-                            == Stripe {
-                                digest: 0,
-                                ..label.stripe
-                            } =>
-                {
-                    let open = Arc::new(OpenStripe { label, parts });
-                    return Ok(StripeReader {
-                        context: context.clone(),
-                        open,
-                    });
-                }
-                Ok(_) => {
-                    failure = fail(
-                        EIO,
-                        format!("block {block}: part {} has a wrong label", part.block),
-                    )
-                }
-                Err(other) => failure = other,
+        let mut found = PartialChunks::missing(stripe.label_bytes(), Vec::new());
+        for index in nearest_first(context, &parts).await {
+            let Some(part) = parts.get(index) else {
+                continue;
+            };
+            found.fill(sources::read(context, part, range.clone()).await);
+            if !found.is_complete() {
+                continue;
             }
+            let is_expected = |label: &Label| {
+                let unverified = Stripe {
+                    digest: 0,
+                    ..label.stripe
+                };
+                stripe == label.stripe || stripe == unverified
+            };
+            if let Some(label) = Label::parse(found.data.to_vec()).filter(is_expected) {
+                return Ok(StripeReader {
+                    context: context.clone(),
+                    open: Arc::new(OpenStripe { label, parts }),
+                });
+            }
+            found.intact.fill(false);
+            (found.failures).push(fail(EIO, format!("part {} has a wrong label", part.block)));
         }
-        Err(failure)
+        found.require(block, range.start)?;
+        Err(fail(EIO, format!("block {block}: its stripe has no label")))
     }
 
     pub(super) fn label(&self) -> &Label {
@@ -226,12 +151,14 @@ impl StripeReader {
     }
 
     /// Whole pieces of one part, at most [`MAX_READ`] bytes.
-    pub(super) async fn fetch(&self, index: usize, range: Range<u64>) -> Res<Checked> {
-        let (context, part) = (&self.context, self.open.parts.get(index));
-        let part = part.ok_or_else(|| fail(EINVAL, format!("a stripe has no part {index}")))?;
-        let (data, checksums) = read_part(context, part, range.clone()).await?;
-        if self.label().matches(index, range.start, &checksums) {
-            return Ok((data, checksums));
+    pub(super) async fn fetch(&self, index: usize, range: Range<u64>) -> PartialChunks {
+        let (context, length) = (&self.context, range.end - range.start);
+        let Some(part) = self.open.parts.get(index) else {
+            return PartialChunks::missing(length, Vec::new());
+        };
+        let mut chunks = sources::read(context, part, range.clone()).await;
+        if !self.discard_wrong_pieces(index, range.start, &mut chunks) {
+            return chunks;
         }
         for holder in &part.nodes {
             let suspect = ToDataNode::Suspect {
@@ -246,64 +173,101 @@ impl StripeReader {
                     .await;
             }
         }
-        Err(fail(
-            EIO,
-            format!("part {} does not match the label of its stripe", part.block),
-        ))
+        chunks
+    }
+
+    /// Marks the complete pieces that do not match the label as missing. Returns whether there were any.
+    fn discard_wrong_pieces(&self, index: usize, start: u64, chunks: &mut PartialChunks) -> bool {
+        let pieces =
+            (chunks.intact.chunks_mut(CHUNKS_PER_PIECE)).zip(chunks.crcs.chunks(CHUNKS_PER_PIECE));
+        let mut has_wrong = false;
+        for ((intact, crcs), offset) in pieces.zip((start..).step_by(PIECE as usize)) {
+            if !intact.contains(&false) && !self.label().matches(index, offset, crcs) {
+                intact.fill(false);
+                has_wrong = true;
+            }
+        }
+        if has_wrong {
+            let why = format!("part {index} does not match the label of its stripe");
+            chunks.failures.push(fail(EIO, why));
+        }
+        has_wrong
+    }
+
+    /// Like [`StripeReader::fetch`]. The zeros that fill the last data parts are known even if they cannot be read.
+    async fn fetch_padded(&self, index: usize, range: Range<u64>) -> PartialChunks {
+        let (mut chunks, stripe) = (self.fetch(index, range.clone()).await, self.stripe());
+        if !chunks.is_complete() && index < stripe.code.data as usize {
+            let start = index as u64 * stripe.part_bytes() + range.start;
+            let used = stripe.length.saturating_sub(start).div_ceil(CHUNK as u64);
+            let mut zeros = PartialChunks::missing(range.end - range.start, Vec::new());
+            let crc = chunk_checksum(&[0; CHUNK]);
+            for (intact, stored) in zeros
+                .intact
+                .iter_mut()
+                .zip(&mut zeros.crcs)
+                .skip(used as usize)
+            {
+                (*intact, *stored) = (true, crc);
+            }
+            chunks.fill(zeros);
+        }
+        chunks
     }
 
     /// Like [`StripeReader::fetch`], from the other parts.
-    pub(super) async fn compute(&self, index: usize, range: Range<u64>) -> Res<Checked> {
-        let (context, Stripe { block, code, .. }) = (&self.context, self.stripe());
-        let kib = code.parts() as u64 * (range.end - range.start) / 1024;
+    async fn compute(&self, index: usize, range: Range<u64>) -> Res<PartialChunks> {
+        let (context, code) = (&self.context, self.stripe().code);
+        let length = range.end - range.start;
+        let kib = code.parts() as u64 * length / 1024;
         let _memory = context.stripes.buffers.acquire_many(kib as u32).await;
         let others = nearest_first(context, &self.open.parts).await;
         let mut untried = others.into_iter().filter(|other| *other != index);
         let read = |other| {
             let range = range.clone();
-            async move { (other, self.fetch(other, range).await) }
+            async move { (other, self.fetch_padded(other, range).await) }
         };
         let mut reads =
             FuturesUnordered::from_iter(untried.by_ref().take(code.data as usize).map(read));
-        let (mut parts, mut failures) = (Vec::new(), Vec::new());
-        while parts.len() < code.data as usize {
+        let mut parts: Vec<(usize, PartialChunks)> = Vec::new();
+        let are_enough = |parts: &[(usize, PartialChunks)]| {
+            let sources = |chunk| parts.iter().filter(|(_, part)| part.has(chunk)).count();
+            (0..length as usize / CHUNK).all(|chunk| sources(chunk) >= code.data as usize)
+        };
+        while !are_enough(&parts) {
             match context.io.timeout(HEDGE, reads.next()).await {
-                Ok(Some((other, Ok((data, _))))) => parts.push((other, data)),
-                Ok(Some((_, Err(failure)))) => {
-                    failures.push(failure);
-                    reads.extend(untried.next().map(read));
+                Ok(Some((other, part))) => {
+                    if !part.is_complete() {
+                        reads.extend(untried.next().map(read));
+                    }
+                    parts.push((other, part));
                 }
                 Err(_) => reads.extend(untried.next().map(read)),
-                Ok(None) => {
-                    let may_return = failures
-                        .iter()
-                        .any(|f| matches!(f.errno, EHOSTUNREACH | ETIMEDOUT));
-                    let causes = Vec::from_iter(failures.into_iter().map(|f| f.message)).join(", ");
-                    let why = format!(
-                        "block {block}: only {} of the {} parts that it needs can be read: {causes}",
-                        parts.len(),
-                        code.data
-                    );
-                    return Err(fail(if may_return { EHOSTUNREACH } else { EIO }, why));
-                }
+                Ok(None) => break,
             }
         }
         drop(reads);
-        let data = codec::rebuild(code, &parts, index)?;
-        let checksums = chunk_checksums(&data);
-        match self.label().matches(index, range.start, &checksums) {
-            true => Ok((data, checksums)),
-            false => Err(fail(
-                EIO,
-                format!(
-                    "block {block}: decoded part {index} does not match the label of its stripe"
-                ),
-            )),
+        let mut chunks = codec::rebuild_chunks(code, &parts, index, length)?;
+        self.discard_wrong_pieces(index, range.start, &mut chunks);
+        Ok(chunks)
+    }
+
+    /// Asks the holder of a part only for what cannot be computed.
+    pub(super) async fn compute_or_fetch(
+        &self,
+        index: usize,
+        range: Range<u64>,
+    ) -> Res<PartialChunks> {
+        let mut chunks = self.compute(index, range.clone()).await?;
+        if !chunks.is_complete() {
+            chunks.fill(self.fetch_padded(index, range.clone()).await);
+            self.discard_wrong_pieces(index, range.start, &mut chunks);
         }
+        Ok(chunks)
     }
 
     /// Gives the holder of a part a short time before the part is computed.
-    async fn fetch_or_compute(&self, index: usize, range: Range<u64>) -> Res<Checked> {
+    async fn fetch_or_compute(&self, index: usize, range: Range<u64>) -> Res<PartialChunks> {
         let (context, part) = (&self.context, self.open.parts.get(index));
         let holders = || part.into_iter().flat_map(|part| &part.nodes);
         let has_failed = |holder: &NodeAddr| {
@@ -311,24 +275,60 @@ impl StripeReader {
                 .stripes
                 .has_failed(holder.node, context.io.mono_ns())
         };
-        let direct = self.fetch(index, range.clone());
+        let direct = self.fetch_padded(index, range.clone());
         let computed = async {
             if !holders().all(has_failed) {
                 context.io.sleep(HEDGE).await;
             }
-            self.compute(index, range.clone()).await
+            let chunks = self.compute(index, range.clone()).await;
+            chunks.ok().filter(PartialChunks::is_complete)
         };
-        tokio::select! {
+        let fetched = tokio::select! {
             biased;
-            read = direct => if read.is_ok() {
-                return read;
-            },
-            Ok(read) = computed => {
+            fetched = direct => fetched,
+            Some(chunks) = computed => {
                 holders().for_each(|holder| context.stripes.note_failure(holder.node, context.io.mono_ns()));
-                return Ok(read);
+                return Ok(chunks);
+            }
+        };
+        if fetched.is_complete() {
+            return Ok(fetched);
+        }
+        let mut chunks = self.compute(index, range.clone()).await?;
+        chunks.fill(fetched);
+        self.discard_wrong_pieces(index, range.start, &mut chunks);
+        Ok(chunks)
+    }
+
+    /// The offset of the block's next data or hole. A part whose holders do not answer counts as data.
+    pub async fn seek(&self, what: Seek, offset: u64) -> u64 {
+        let (stripe, mut at) = (self.stripe(), offset);
+        let cluster = self.context.store.identity().await.cluster;
+        while at < stripe.length
+            && let Some(part) = self.open.parts.get((at / stripe.part_bytes()) as usize)
+        {
+            let within = at % stripe.part_bytes();
+            let request = ToDataNode::Seek {
+                cluster,
+                block: part.block,
+                generation: PART_GENERATION,
+                what,
+                offset: within,
+                grant: part.grant.clone(),
+            };
+            let mut found = if what == Seek::Data { within } else { u64::MAX };
+            if let Some(holder) = part.nodes.first()
+                && let Ok((FromDataNode::Found { offset }, _)) =
+                    sources::ask(&self.context, holder, &request).await
+            {
+                found = offset.max(within);
+            }
+            at += found.min(stripe.part_bytes()) - within;
+            if found < stripe.part_bytes() {
+                break;
             }
         }
-        self.compute(index, range).await
+        at.min(stripe.length).max(offset)
     }
 
     /// Whole chunks that cover a range of the block. `avoid_holder`: the client has given up on the holder of the first.
@@ -350,19 +350,14 @@ impl StripeReader {
             let pieces = from..upto.next_multiple_of(PIECE);
             let read =
                 match avoid_holder && index == offset / stripe.part_bytes() && !self.is_local(at) {
-                    true => self.compute(index as usize, pieces).await,
-                    false => self.fetch_or_compute(index as usize, pieces).await,
+                    true => self.compute_or_fetch(index as usize, pieces).await?,
+                    false => self.fetch_or_compute(index as usize, pieces).await?,
                 };
-            let (bytes, checksums) =
-                read.inspect_err(|_| self.context.stripes.forget(stripe.block))?;
-            let (skipped, taken) = ((within - from) as usize, (upto - within) as usize);
-            data.extend_from_slice(&bytes.slice(skipped..skipped + taken));
-            crcs.extend(
-                checksums
-                    .into_iter()
-                    .skip(skipped / CHUNK)
-                    .take(taken.div_ceil(CHUNK)),
-            );
+            let wanted = read.slice((within - from) as usize..(upto - from) as usize);
+            let (bytes, checksums) = (wanted.require(stripe.block, at))
+                .inspect_err(|_| self.context.stripes.forget(stripe.block))?;
+            data.extend_from_slice(&bytes);
+            crcs.extend(checksums);
             at += upto - within;
         }
         // The block may end within a chunk, which the part pads with zeros.

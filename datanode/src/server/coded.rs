@@ -6,7 +6,7 @@ use crate::errno::{EINVAL, Res, fail};
 use crate::part_label::chunk_checksums;
 use crate::store::Writer;
 use boomfs_wire::{
-    BlockId, CHUNK, FromDataNode, Generation, MAX_READ, PART_GENERATION, Seek, ToDataNode,
+    BlockId, CHUNK, FromDataNode, Generation, MAX_READ, PART_GENERATION, ToDataNode,
 };
 use bytes::Bytes;
 use std::sync::Arc;
@@ -70,21 +70,15 @@ pub(super) async fn answer(
         return Ok(None);
     };
     let plain = |answer| Ok(Some((answer, Bytes::new())));
-    // Only blocks without holes are coded.
     let (offset, length) = match *request {
         ToDataNode::Read { offset, length, .. }
         | ToDataNode::ReadChunks { offset, length, .. }
         | ToDataNode::ReadCoded { offset, length, .. } => (offset, length),
         ToDataNode::Seek { what, offset, .. } => {
-            let end = if what == Seek::Hole {
-                reader.stripe().length
-            } else {
-                0
-            };
-            return plain(FromDataNode::Found {
-                offset: offset.max(end),
-            });
+            let offset = Box::pin(reader.seek(what, offset)).await;
+            return plain(FromDataNode::Found { offset });
         }
+        // A writer counts the holes of its own copy.
         _ => return plain(FromDataNode::Holes { bytes: 0 }),
     };
     check_length(block, length)?;

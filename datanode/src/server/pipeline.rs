@@ -724,6 +724,7 @@ pub(super) fn unexpected(node: &NodeAddr, answer: &FromDataNode) -> Failure {
         FromDataNode::Written { .. } => "Written",
         FromDataNode::Data { .. } => "Data",
         FromDataNode::Chunks { .. } => "Chunks",
+        FromDataNode::Unverified { .. } => "Unverified",
         FromDataNode::Scrubs => "Scrubs",
         FromDataNode::Failed(_) => "Failed",
         FromDataNode::Synced { .. } => "Synced",

@@ -5,7 +5,7 @@ use super::checkpoint::{OldJournals, ns};
 use super::recheck::Recheck;
 use crate::errno::{EIO, ENOSPC, ESTALE, Res, fail};
 use crate::mutex::lock;
-use crate::store::replica::{MAX_PENDING, Replica};
+use crate::store::replica::{MAX_PENDING, Replica, bad_replica_info};
 use boomfs_wire::{BlockId, Failure, ReplicaInfo};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +55,8 @@ impl Store {
                 }
                 recheck.postpone(io.mono_ns());
                 lock(rechecks).insert(block, recheck);
+                // The damage may have grown, so the leader has the block reconstructed again.
+                self.shared.reporter.changed(bad_replica_info(block));
             }
         }
     }

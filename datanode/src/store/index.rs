@@ -72,7 +72,7 @@ impl Store {
             }));
         });
         drop(index);
-        report.extend(self.unreadable.iter().copied().map(bad_replica_info));
+        report.extend(lock(&self.unreadable).iter().copied().map(bad_replica_info));
         // The sort is stable, so the first of these sources wins.
         report.sort_by_key(|replica| replica.block);
         report.dedup_by_key(|replica| replica.block);

@@ -8,6 +8,8 @@
 //! after the change is durable in the journal. Chunks from `floor` on may be lost in a crash.
 
 mod change;
+mod damaged;
+mod hash;
 mod overlay;
 mod packed;
 mod part;
@@ -66,6 +68,12 @@ struct Changed {
     at_ns: u64,
 }
 
+/// The last result of [`Replica::hash`]. Any write discards it.
+struct KnownHash {
+    end: u64,
+    hash: u64,
+}
+
 struct Meta {
     generation: Generation,
     /// Length as readers see it, bytes.
@@ -98,6 +106,7 @@ struct Meta {
     syncs_overwrite: bool,
     /// The bytes whose values have changed since startup.
     changed: Option<Box<Changed>>,
+    hash: Option<Box<KnownHash>>,
     /// It has been truncated since startup.
     was_truncated: bool,
     /// The generation of the last write since startup.
@@ -202,6 +211,7 @@ impl Replica {
                 overwritten: false,
                 syncs_overwrite: false,
                 changed: None,
+                hash: None,
                 was_truncated: false,
                 written: None,
                 dirty_since: None,
@@ -457,8 +467,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its file is
-    /// kept.
+    /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its intact
+    /// chunks can still be read.
     pub async fn mark_bad(&self, reason: &str) {
         {
             let mut m = lock(&self.meta);

@@ -51,7 +51,7 @@ impl Store {
         for (block, name) in links {
             let path = names.link(block, name);
             let Some(replica) = self.loaded(block) else {
-                match self.unreadable.contains(&block) {
+                match self.is_unreadable(block) {
                     true => {
                         io.rename(
                             &path,
@@ -94,7 +94,7 @@ impl Store {
             );
             let is_owned = match io.open(&names.replica(name.source), Open::read()).await {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => false,
-                source => source?.inode()? == link.inode && !self.unreadable.contains(&name.source),
+                source => source?.inode()? == link.inode && !self.is_unreadable(name.source),
             };
             let mut bases = lock(&self.shared.bases);
             bases.add(

@@ -19,6 +19,7 @@ use boomfs_io::{Io, watch};
 use boomfs_wire::{CHUNK, NewBlock, ReplicaInfo};
 use bytes::Bytes;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 const DATA: &str = "/data";
 

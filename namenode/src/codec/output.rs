@@ -50,6 +50,8 @@ pub enum Sent {
     OrderFence,
     /// The same for replicas with a given checksum.
     OrderConditionalFence,
+    OrderHashFence,
+    OrderHash,
     /// Sync all replicas.
     Sync,
     /// The partitions that a DataNode is to serve.
@@ -106,6 +108,8 @@ impl Outputs {
             ("tell_partitions", 3, Sent::Partitions),
             ("order_fence", 2, Sent::OrderFence),
             ("order_conditional_fence", 2, Sent::OrderConditionalFence),
+            ("order_hash_fence", 2, Sent::OrderHashFence),
+            ("order_hash", 2, Sent::OrderHash),
             ("request_sync", 2, Sent::Sync),
             ("order_discard", 3, Sent::DiscardPartition),
             ("allow_datanode_format", 2, Sent::UpgradeFormat),
@@ -289,6 +293,12 @@ pub(crate) fn message_for(
         }),
         (Sent::OrderConditionalFence, [_, blocks]) => order(Order::FenceIfEqual {
             blocks: decode(blocks)?,
+        }),
+        (Sent::OrderHashFence, [_, blocks]) => order(Order::FenceIfHashEqual {
+            blocks: decode(blocks)?,
+        }),
+        (Sent::OrderHash, [_, replicas]) => order(Order::Hash {
+            replicas: decode(replicas)?,
         }),
         (Sent::OrderShorten, [_, replicas]) => order(Order::Shorten {
             replicas: decode(replicas)?,

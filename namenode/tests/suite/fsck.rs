@@ -100,7 +100,16 @@ fn each_check_names_the_path_of_its_damage() {
     let found = c.attr(a, mkdir(1, "lost+found")).ino;
     c.ok(a, mkdir(found, "conflict-1"));
     c.ok(a, mkdir(found, "other"));
-    let cases: [(State, &[&str]); 25] = [
+    let mut damaged = changed("replica", &|rows| {
+        rows.iter_mut().for_each(|row| row[2] = i(0))
+    });
+    let lost_ranges = list([list([i(0), i(10)])]);
+    damaged.insert(
+        "replica_damage".into(),
+        vec![vec![i(block), i(100), lost_ranges]],
+    );
+    let cases: [(State, &[&str]); 26] = [
+        (damaged, &["missing_blocks /d/f", "unreadable_ranges /d/f"]),
         (state(&mut c), &["conflicts /lost+found/conflict-1"]),
         (
             with("stripe_part", &[i(778), i(777), i(4096)]),
@@ -154,7 +163,8 @@ fn each_check_names_the_path_of_its_damage() {
     for (state, expected) in &cases {
         assert_eq!(Vec::from_iter(findings(&planned, state, "/")), *expected);
     }
-    for check in fsck::checks() {
+    // tests/simulation/erasure.rs has the stripes for this one.
+    for check in fsck::checks().filter(|check| check.name != "host_tolerance") {
         let mut expected = cases.iter().flat_map(|(_, expected)| *expected);
         assert!(
             expected.any(|found| found.starts_with(check.name)),

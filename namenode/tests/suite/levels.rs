@@ -390,7 +390,7 @@ fn built_in_queries_use_released_names() {
 fn fsck_needs_no_new_relation_on_the_earlier_release() {
     let (today, released) = (
         boomfs_namenode::rules::program().unwrap(),
-        untar(1, &["-O"]),
+        untar(3, &["-O"]),
     );
     let new_relations = |query: String| -> BTreeSet<String> {
         let calls = query.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_');
@@ -403,7 +403,7 @@ fn fsck_needs_no_new_relation_on_the_earlier_release() {
         calls.filter(is_new).map(str::to_owned).collect()
     };
     let checks = boomfs_namenode::fsck::checks;
-    assert!(checks().any(|check| new_relations(check.query(b"/")).contains("rolled_back(")));
+    assert!(checks().any(|check| new_relations(check.query(b"/")).contains("unreadable_range(")));
     for check in checks().map(|check| check.for_earlier_release()) {
         assert_eq!(
             new_relations(check.query(b"/")),

@@ -44,7 +44,7 @@ pub struct NodeAddr {
 pub struct ReplicaInfo {
     /// The block.
     pub block: BlockId,
-    /// The replica's generation, or 0 if it is corrupt. A corrupt replica is not served, but is kept for manual repair.
+    /// The replica's generation, or 0 if it is corrupt. Only the intact chunks of a corrupt replica are served.
     pub generation: Generation,
     /// Its length on this node, bytes.
     pub length: u64,

@@ -201,6 +201,22 @@ pub enum ToDataNode {
         /// The access token for reading the block.
         grant: Option<BlockToken>,
     },
+    /// Like [`ToDataNode::Read`], for what this DataNode stores, even in a bad replica. Answered by
+    /// [`FromDataNode::Unverified`].
+    ReadUnverified {
+        /// Must match the DataNode's cluster.
+        cluster: ClusterId,
+        /// The block.
+        block: BlockId,
+        /// The generation; a replica of a lower one is refused as stale.
+        generation: Generation,
+        /// Start, bytes; a multiple of [`CHUNK`](super::CHUNK).
+        offset: u64,
+        /// Length, bytes; at most [`MAX_READ`].
+        length: u64,
+        /// The access token for reading the block.
+        grant: Option<BlockToken>,
+    },
 }
 
 impl ToDataNode {
@@ -353,6 +369,13 @@ pub enum FromDataNode {
         part_bytes: u64,
         /// The DataNodes of each data part.
         holders: Vec<Vec<NodeId>>,
+    },
+    /// Chunks, as the frame's body. Those that do not match their checksums are damaged.
+    Unverified {
+        /// The stored CRC-32C of each chunk.
+        checksums: Vec<u32>,
+        /// The block size of the replica, bytes.
+        block_size: u64,
     },
 }
 

@@ -356,6 +356,22 @@ pub enum ToNameNode {
         /// The checksum of the replica, up to the length in the order.
         checksum: u32,
     },
+    /// Answers [`Order::Hash`], or [`Order::FenceIfHashEqual`] if the replica did not adopt the generation.
+    ReplicaHash {
+        /// The block, and the generation and length in the order.
+        replica: ReplicaInfo,
+        /// The hash of the data up to that length, or 0 if the replica is shorter.
+        hash: u64,
+    },
+    /// A [`CodingTask::Rebuild`] has found ranges that no source has.
+    Damage {
+        /// The block or part.
+        block: BlockId,
+        /// Its length, bytes.
+        length: u64,
+        /// The offset and length of each range, bytes.
+        ranges: Vec<(u64, u64)>,
+    },
 }
 
 /// Maximum blocks per [`ToNameNode::ReadRates`].
@@ -365,7 +381,7 @@ impl ToNameNode {
     /// The [`ToNameNode::Release`] of this process.
     pub fn release() -> ToNameNode {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        ToNameNode::Release { version, level: 3 }
+        ToNameNode::Release { version, level: 4 }
     }
 }
 
@@ -666,11 +682,21 @@ pub enum Order {
         /// The blocks.
         blocks: Vec<ConditionalFence>,
     },
+    /// Like [`Order::FenceIfEqual`], which it replaces from rule level 4 on, with a hash of the data.
+    FenceIfHashEqual {
+        /// The blocks.
+        blocks: Vec<ConditionalFence<u64>>,
+    },
+    /// Sync replicas, and report them with [`ToNameNode::ReplicaHash`].
+    Hash {
+        /// The blocks, each with its committed generation and length.
+        replicas: Vec<ReplicaInfo>,
+    },
 }
 
 /// A block of an [`Order::FenceIfEqual`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConditionalFence {
+pub struct ConditionalFence<Checksum = u32> {
     /// The block.
     pub block: BlockId,
     /// The generation to adopt.
@@ -680,7 +706,7 @@ pub struct ConditionalFence {
     /// Committed length, bytes.
     pub length: u64,
     /// The checksum that the replica must have. `None` only asks for it.
-    pub checksum: Option<u32>,
+    pub checksum: Option<Checksum>,
     /// Replicas differ, so this one must be read and verified before it outdates the others.
     pub verify: bool,
 }

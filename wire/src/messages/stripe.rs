@@ -79,7 +79,7 @@ impl Stripe {
     }
 }
 
-/// A stripe and the locations of its parts.
+/// A stripe and the locations of its parts. A replicated block has [`ErasureCode::NONE`], and is its own only part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocatedStripe {
     /// The stripe.
@@ -95,7 +95,7 @@ pub enum CodingTask {
     Encode,
     /// Read all parts, decode them, and compare the result with its replica.
     Verify,
-    /// Compute one part from the others, and store it.
+    /// Store one part, or a replicated block, from the intact chunks of all sources.
     Rebuild,
     /// Store a replica of the block.
     Decode,

@@ -91,7 +91,12 @@ fn lost_range_is_unreadable_but_adjacent_data_is_readable() {
         for (from, to) in [(0, 100_001), (149_999, 150_001), (120_000, 120_001)] {
             let error = reader.read_at(from, to - from as usize).await.unwrap_err();
             assert_eq!(error.errno(), errno::EIO);
-            assert!(error.to_string().contains("boomfs lost"), "{error}");
+            assert!(
+                error
+                    .to_string()
+                    .contains("50000 bytes at offset 100000 were lost"),
+                "{error}"
+            );
         }
         let (before, behind) = (
             reader.read_at(0, 100_000).await.unwrap(),

@@ -101,6 +101,7 @@ impl Replica {
         if data.is_empty() {
             return Ok(());
         }
+        lock(&self.meta).hash = None;
         self.leave_base().await?;
         let (charged, more) = (self.footprint(), self.growth(offset, data));
         self.shared.take_space(more, self.block).await?;

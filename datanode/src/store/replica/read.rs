@@ -1,6 +1,6 @@
 //! Reads of a replica, and their verification.
 
-use super::Replica;
+use super::{Meta, Replica};
 use crate::errno::{EINVAL, EIO, ESTALE, Res, disk, fail};
 use crate::metrics::{add, count};
 use crate::mutex::lock;
@@ -137,6 +137,11 @@ impl Replica {
     pub(super) fn length_of(&self, generation: Generation) -> Res<u64> {
         let m = lock(&self.meta);
         self.usable(&m)?;
+        self.require_generation(&m, generation)?;
+        Ok(m.length)
+    }
+
+    pub(super) fn require_generation(&self, m: &Meta, generation: Generation) -> Res<()> {
         if m.generation < generation {
             let why = format!(
                 "block {}: the replica is stale: it has generation {}, but {generation} was requested",
@@ -144,7 +149,7 @@ impl Replica {
             );
             return Err(fail(ESTALE, why));
         }
-        Ok(m.length)
+        Ok(())
     }
 
     /// The offset of the next data or hole, or the length if there is none. Reads only ranges whose checksums indicate
@@ -187,7 +192,7 @@ impl Replica {
         Ok(crcs.iter().filter(|crc| **crc == zeros).count() as u64 * CHUNK64)
     }
 
-    /// A checksum of the first `end` bytes, for comparing replicas. Of the data, it reads only a last partial chunk.
+    /// What stands for [`Replica::hash`] before rule level 4. Of the data, it reads only a last partial chunk.
     pub async fn checksum(&self, generation: Generation, end: u64) -> Res<u32> {
         let _shared = self.gate.read().await;
         let length = self.length_of(generation)?;

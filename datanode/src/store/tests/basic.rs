@@ -236,7 +236,7 @@ fn corrupt_replica_is_reported_and_kept_but_never_served() {
             EIO,
             "it is remembered"
         );
-        // A good copy takes its place; the bad file is put aside.
+        // A good copy takes its place; the bad file goes to the trash.
         let copy = store
             .open_copy(BlockId(1), Generation(1), SIZE)
             .await
@@ -250,13 +250,10 @@ fn corrupt_replica_is_reported_and_kept_but_never_served() {
         store.finish_copy(&copy.replica).await.unwrap();
         store.drop_copy(&copy.replica).await;
         assert_eq!(read_all(&store, 1).await.unwrap(), pattern(20_000, 1));
-        assert_eq!(
-            io.read_dir(Path::new("/data/quarantine"))
-                .await
-                .unwrap()
-                .len(),
-            1
-        );
+        for (directory, entries) in [("/data/quarantine", 0), ("/data/trash", 1)] {
+            let found = io.read_dir(Path::new(directory)).await.unwrap();
+            assert_eq!(found.len(), entries, "{directory}");
+        }
         assert_eq!(io.read_dir(Path::new("/data/copy")).await.unwrap(), []);
     });
     world.crash_with("dn", Unsynced::Lost);

@@ -224,7 +224,7 @@ fn a_corrupt_replica_stays_out_of_service_until_it_verifies_or_is_replaced() {
         let copy = copy.unwrap();
         write(&copy, 0, &contents[&2]).await.unwrap();
         store.finish_copy(&copy.replica).await.unwrap();
-        assert_eq!(usage(&world, "quarantine"), (1, 1000));
+        assert_eq!(usage(&world, "quarantine"), (0, 0));
         assert_holds(&restart(&world, Unsynced::Lost).await, &contents).await;
     });
 }
