@@ -140,6 +140,31 @@ fn a_snapshot_has_equal_replicas_after_the_writer_has_crashed() -> Result<()> {
     })
 }
 
+/// S46. The writer may still return, so the file is not fenced.
+#[test]
+fn all_readers_get_one_version_after_the_writer_has_crashed() -> Result<()> {
+    for waits_s in [1, 15] {
+        let world = World::new(36);
+        world.run(async {
+            let (cluster, user) = interrupt(&world, 7, End::Crash).await?;
+            user.io.sleep(Duration::from_secs(waits_s)).await;
+            world.reset("writer", "nn");
+            let (ino, mut found) = (user.ino("f").await?, BTreeSet::new());
+            for number in 0..12 {
+                let client = cluster.client(&format!("reader{number}")).await?;
+                found.insert(client.open_read(ino).await?.read_at(7, 100).await?);
+                client.close().await?;
+            }
+            ensure!(found.len() == 1, "{} versions", found.len());
+            user.io.sleep(Duration::from_secs(20)).await;
+            check_equal(&user, "f", 7).await?;
+            await_rows(&user, "? unfenced_file(F, -1);", 1).await?;
+            cluster.stop().await
+        })?;
+    }
+    Ok(())
+}
+
 /// The two replicas that agree are corrupt, so the third must not become stale.
 #[test]
 fn corrupt_replicas_do_not_outvote_an_intact_one() -> Result<()> {

@@ -56,6 +56,19 @@ pub fn pass(c: &mut Driver, a: &Client, alive: &[(String, i64)], seconds: i64) {
     }
 }
 
+/// The DataNodes answer the orders to hash a replica. All have the same data.
+pub fn report_equal_hashes(c: &mut Driver, nodes: &[(String, i64)]) {
+    for (event, row) in c.taken() {
+        let node = nodes.iter().find(|(conn, _)| row[0] == Value::addr(conn));
+        if let ("order_hash", Some((_, node))) = (&*event, node) {
+            for replica in row[1].as_list().unwrap() {
+                let report = list(replica.as_list().unwrap().iter().cloned().chain([i(7)]));
+                c.feed("reports_hash", vec![row[0].clone(), i(*node), report]);
+            }
+        }
+    }
+}
+
 fn beat(conn: &str, node: i64, free: i64) -> Vec<Value> {
     vec![Value::addr(conn), i(node), i(1 << 40), i(free)]
 }

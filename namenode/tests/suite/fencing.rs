@@ -1,6 +1,6 @@
 //! The choice among the replicas of a fenced block.
 
-use crate::datanodes::{Nodes, cluster, file, pass};
+use crate::datanodes::{Nodes, file, pass, with_datanodes};
 use crate::driver::*;
 use overlog::Value;
 
@@ -11,11 +11,16 @@ struct Fenced {
     nodes: Nodes,
     ino: i64,
     block: i64,
+    level: i64,
 }
 
 impl Fenced {
     fn start() -> Fenced {
-        let (mut c, mut a, nodes) = cluster(3, 3);
+        Fenced::at_level(4)
+    }
+
+    fn at_level(level: i64) -> Fenced {
+        let (mut c, mut a, nodes) = with_datanodes(Driver::at_level(level), 3);
         let block = file(&mut c, &mut a, "f", &nodes);
         let ino = c.lookup(1, "f", false).unwrap().ino;
         assert_eq!(c.err(&mut a, cmd("request_fence", ino, "", [])), "EIO");
@@ -28,6 +33,7 @@ impl Fenced {
             nodes,
             ino,
             block,
+            level,
         };
         fenced.pass(2);
         assert_eq!(fenced.order(), fenced.fence(2, none(), false));
@@ -47,17 +53,22 @@ impl Fenced {
     /// The last order.
     fn order(&mut self) -> Value {
         let mut sent = self.c.taken().into_iter();
-        let (_, row) = (sent.rfind(|(event, _)| event == "order_conditional_fence")).unwrap();
+        let order = match self.level {
+            3 => "order_conditional_fence",
+            _ => "order_hash_fence",
+        };
+        let (_, row) = sent.rfind(|(event, _)| event == order).unwrap();
         row[1].clone()
     }
 
     fn answer(&mut self, node: usize, generation: i64, checksum: i64) {
         let (conn, node) = &self.nodes[node];
-        let report = list([self.block, generation, checksum].map(i));
-        (self.c).feed(
-            "reports_checksum",
-            vec![Value::addr(conn), i(*node), report],
-        );
+        let (event, report) = match self.level {
+            3 => ("reports_checksum", vec![self.block, generation, checksum]),
+            _ => ("reports_hash", vec![self.block, generation, 100, checksum]),
+        };
+        let report = list(report.into_iter().map(i));
+        (self.c).feed(event, vec![Value::addr(conn), i(*node), report]);
     }
 
     fn adopt(&mut self, node: usize, generation: i64) {
@@ -83,7 +94,15 @@ impl Fenced {
 
 #[test]
 fn the_most_common_checksum_is_chosen_and_verified() {
-    let mut f = Fenced::start();
+    choose_and_verify(Fenced::at_level(3));
+}
+
+#[test]
+fn the_most_common_hash_is_chosen_and_verified() {
+    choose_and_verify(Fenced::start());
+}
+
+fn choose_and_verify(mut f: Fenced) {
     for (node, checksum) in [70, 90, 70].into_iter().enumerate() {
         f.answer(node, 2, checksum);
     }

@@ -118,7 +118,7 @@ fn a_snapshot_during_the_review_fences_the_newest_replicas_at_their_whole_length
         pass(c, &a, live, 2);
         let mut orders = Vec::new();
         for (event, row) in c.taken() {
-            if event == "order_conditional_fence" {
+            if event == "order_hash_fence" {
                 let fence = row[1].as_list().unwrap()[0].as_list().unwrap().to_vec();
                 orders.push((row[0].clone(), fence[2].clone(), fence[3].clone()));
             }
@@ -148,7 +148,13 @@ fn no_id_or_generation_is_assigned_again() {
         let (_, new) = file(&mut c, a, &age.to_string());
         let range = c.ok(a, cmd("reserve", 0, "", [i(16)]))[1].as_int().unwrap();
         c.ok(a, cmd("acquire", ino, "", []));
-        let reserved = c.ok(a, cmd("reserve_generation", ino, "", [i(block), none()]));
+        let reserve = cmd("reserve_generation", ino, "", [i(block), none()]);
+        if age > AGE {
+            // The restore has interrupted the last round's writer.
+            assert_eq!(c.err(a, reserve.clone()), "EAGAIN");
+            crate::datanodes::report_equal_hashes(&mut c, &nodes);
+        }
+        let reserved = c.ok(a, reserve);
         let now = [
             a.session,
             new,

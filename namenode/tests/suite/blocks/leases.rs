@@ -72,6 +72,10 @@ fn the_lease_ends_with_its_session_and_the_next_writer_goes_on() {
             .for_each(|(node, conn)| c.beat(conn, *node));
     }
     assert_eq!(c.attr(&mut b, acquire(f)).size, 100);
+    // Without the fence, the replicas may differ.
+    assert_eq!(c.err(&mut b, reserve(f, block)), "EAGAIN");
+    let conns = ["d1", "d2", "d3"].map(String::from).into_iter();
+    crate::datanodes::report_equal_hashes(&mut c, &Vec::from_iter(conns.zip(nodes.clone())));
     let reserved = added(&mut c, &mut b, reserve(f, block));
     assert_eq!(
         (reserved.generation, sorted(reserved.nodes)),
