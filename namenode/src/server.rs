@@ -28,6 +28,7 @@ mod checkpointer;
 mod config;
 mod conn;
 mod context;
+mod damaged_log;
 mod engine;
 mod error;
 mod inbox;

@@ -15,6 +15,7 @@ pub mod backup;
 pub mod checkpoint;
 mod error;
 mod format;
+pub(crate) mod intact;
 mod layout;
 pub mod log;
 pub mod record;

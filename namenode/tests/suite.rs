@@ -189,3 +189,9 @@ mod upgrades;
 /// The allocator of the binary. The engine allocates heavily.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[path = "suite/outdated_log.rs"]
+mod outdated_log;
+
+#[path = "suite/settings.rs"]
+mod settings;

@@ -1,4 +1,4 @@
-//! `boomfs recover`: restarts a cluster from one surviving NameNode.
+//! `boomfs recover`: restarts a cluster from one surviving NameNode, whose data directory may be damaged.
 
 use crate::credentials::read_authority;
 use crate::host::Owner;

@@ -744,6 +744,15 @@ impl Reader {
                     let report = [block.0, generation.0, checksum.into()];
                     self.numbers("reports_checksum", node, report).await?
                 }
+                ToNameNode::ReplicaHash { replica, hash } => {
+                    let report = [replica.block.0, replica.generation.0, replica.length, hash];
+                    self.numbers("reports_hash", node, report).await?
+                }
+                ToNameNode::Damage {
+                    block,
+                    length,
+                    ranges,
+                } => self.damage(node, block, length, &ranges).await?,
                 ToNameNode::Stripes { stripes } => self.stripes(node, &stripes).await?,
                 _ => return Err(Disconnect::Unexpected("DataNode")),
             }

@@ -9,10 +9,10 @@ use super::context::now;
 use super::error::ServerError;
 use super::node::Rules;
 use super::rule_set::RuleSet;
-use super::{boot, restore};
-use crate::rule_engine::Engine;
+use super::{boot, damaged_log, restore};
 use crate::store::backup::{Backup, Seed};
 use crate::store::checkpoint::Part;
+use crate::store::intact::IntactDir;
 use crate::store::{Options, StoreError};
 use boomfs_io::Io;
 use boomfs_wire::ClusterId;
@@ -105,39 +105,35 @@ impl Metadata {
         Metadata::new(rules, options(&rule_set), backup.header.cluster, 0)
     }
 
-    /// Like [`Metadata::of_backup`].
-    ///
-    /// # Errors
-    /// As [`Metadata::of_backup`].
-    #[deprecated(note = "there is one engine")]
-    pub async fn of_backup_on(
-        io: &Io,
-        backup: &Backup,
-        _: Engine,
-    ) -> Result<Metadata, ServerError> {
-        Metadata::of_backup(io, backup).await
-    }
-
     /// Loads the slots that a stopped NameNode knows to be committed. Its other votes are ignored: if they lost, the
-    /// blocks that they name belong to other files.
+    /// blocks that they name belong to other files. Of a damaged directory, it loads those before the first lost one.
     ///
     /// # Errors
-    /// The directory is in use or damaged.
+    /// The directory is in use, or has neither an intact checkpoint nor the start of the log.
     pub async fn of_survivor(io: &Io, data: &Path) -> Result<Metadata, ServerError> {
         let rule_set = RuleSet::own()?;
         let (config, options) = (Config::new(data, ""), options(&rule_set));
-        let loaded = boot::load(io, &config, &rule_set, &options, &Arc::default()).await?;
-        let identity = &loaded.data_dir.identity;
-        Metadata::new(loaded.rules, options, identity.cluster, identity.nonce)
-    }
-
-    /// Like [`Metadata::of_survivor`].
-    ///
-    /// # Errors
-    /// As [`Metadata::of_survivor`].
-    #[deprecated(note = "there is one engine")]
-    pub async fn of_survivor_on(io: &Io, data: &Path, _: Engine) -> Result<Metadata, ServerError> {
-        Metadata::of_survivor(io, data).await
+        match boot::load(io, &config, &rule_set, &options, &Arc::default()).await {
+            Ok(loaded) => {
+                let identity = &loaded.data_dir.identity;
+                Metadata::new(loaded.rules, options, identity.cluster, identity.nonce)
+            }
+            Err(ServerError::Store(damage)) if damage.is_damage() => {
+                let dir = IntactDir::open(io, data).await?;
+                let rules = damaged_log::load(io, &dir, &rule_set).await?;
+                let metadata =
+                    Metadata::new(rules, options, dir.cluster, dir.nonce).map_err(|_| {
+                        failed("it has no intact checkpoint; restore a backup (`boomfs restore`)")
+                    })?;
+                tracing::warn!(
+                    "{} is damaged, so any changes after slot {} are lost",
+                    data.display(),
+                    metadata.slot
+                );
+                Ok(metadata)
+            }
+            Err(other) => Err(other),
+        }
     }
 
     fn new(

@@ -72,7 +72,7 @@ impl LoggedDigests {
 }
 
 /// The value of this NameNode's latest vote for each slot.
-fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
+pub(super) fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>> {
     let accepted = program.find("accepted").and_then(|rel| local.get(&rel));
     let one = |row: &Row| {
         let (slot, vote) = packed::split_first(row.as_bytes());
@@ -101,36 +101,42 @@ pub fn replay(
     tracing::info!("replaying log slots {from} to {}", data_dir.applied);
     let last = data_dir.applied - u64::from(is_active(Mutant::ReplayLeavesOutLast));
     for (i, slot) in (from..=last).enumerate() {
-        let apply = |why: String| ServerError::Apply {
-            what: format!("log slot {slot}"),
-            why,
-        };
-        let value = values
-            .get(&slot)
-            .ok_or_else(|| apply("the log has no value for this slot".to_owned()))?;
-        let mut bytes = Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))])
-            .as_bytes()
-            .to_vec();
-        bytes.extend_from_slice(value);
+        let missing = || apply_error(slot, "the log has no value for this slot");
+        let value = values.get(&slot).ok_or_else(missing)?;
+        apply(rules, slot, value, io)?;
         replayed += value.len() as u64;
-        let row = Row::check(bytes, 2)
-            .ok_or_else(|| apply("the logged value is malformed".to_owned()))?;
-        match rules.run(vec![(rules.inputs.decided, row)], now(io)) {
-            Ok(_) => {}
-            // Limits are deterministic, so the original run was rolled back too.
-            Err(e @ (api::RunError::Limit { .. } | api::RunError::View { .. })) => {
-                tracing::warn!("slot {slot} has no effect: {e}");
-                let row = input::nothing(slot);
-                rules
-                    .run(vec![(rules.inputs.decided, row)], now(io))
-                    .map_err(|e| apply(e.to_string()))?;
-            }
-            Err(e) => return Err(apply(e.to_string())),
-        }
         digests.verify(slot, rules.node.digest().sum)?;
         if (i + 1) % REPLAY_REPORT == 0 {
             tracing::info!("replayed {} log slots", i + 1);
         }
     }
     Ok(replayed)
+}
+
+fn apply_error(slot: u64, why: impl ToString) -> ServerError {
+    ServerError::Apply {
+        what: format!("log slot {slot}"),
+        why: why.to_string(),
+    }
+}
+
+/// Applies the value of a vote as a committed slot.
+pub(super) fn apply(
+    rules: &mut Rules,
+    slot: u64,
+    value: &[u8],
+    io: &Io,
+) -> Result<(), ServerError> {
+    let number = Row::new(&[Value::Int(i64::try_from(slot).unwrap_or(i64::MAX))]);
+    let row = Row::check([number.as_bytes(), value].concat(), 2);
+    let row = row.ok_or_else(|| apply_error(slot, "the logged value is malformed"))?;
+    let outcome = match rules.run(vec![(rules.inputs.decided, row)], now(io)) {
+        // Limits are deterministic, so the original run was rolled back too.
+        Err(e @ (api::RunError::Limit { .. } | api::RunError::View { .. })) => {
+            tracing::warn!("slot {slot} has no effect: {e}");
+            rules.run(vec![(rules.inputs.decided, input::nothing(slot))], now(io))
+        }
+        outcome => outcome,
+    };
+    outcome.map(drop).map_err(|e| apply_error(slot, e))
 }

@@ -145,23 +145,32 @@ pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), S
 pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
 
 pub async fn local_rows(program: &Program, data_dir: &mut DataDir) -> Result<Local, ServerError> {
-    let mut all = Local::new();
-    if let Some(mut reader) = data_dir.read_checkpoint(Part::Local).await? {
-        while let Some((table, rows)) = reader.next().await? {
-            let table = listed_table(program, reader.header(), table)?;
-            let relation = program.relation(table.rel);
-            let rows = table.rows(program, rows)?.into_iter();
-            let keyed = rows.map(|row| (key_of(relation, &row), row));
-            all.entry(table.rel).or_default().extend(keyed);
-        }
-    }
+    let mut all = match data_dir.read_checkpoint(Part::Local).await? {
+        Some(reader) => local_checkpoint(program, reader).await?,
+        None => Local::new(),
+    };
     for entry in std::mem::take(&mut data_dir.entries) {
         change(program, &mut all, entry)?;
     }
     Ok(all)
 }
 
-fn change(program: &Program, all: &mut Local, entry: Entry) -> Result<(), ServerError> {
+pub(super) async fn local_checkpoint(
+    program: &Program,
+    mut reader: Reader,
+) -> Result<Local, ServerError> {
+    let mut all = Local::new();
+    while let Some((table, rows)) = reader.next().await? {
+        let table = listed_table(program, reader.header(), table)?;
+        let relation = program.relation(table.rel);
+        let rows = table.rows(program, rows)?.into_iter();
+        let keyed = rows.map(|row| (key_of(relation, &row), row));
+        all.entry(table.rel).or_default().extend(keyed);
+    }
+    Ok(all)
+}
+
+pub(super) fn change(program: &Program, all: &mut Local, entry: Entry) -> Result<(), ServerError> {
     for change in entry {
         let rel = known_table(program, &change.table)?;
         let relation = program.relation(rel);

@@ -96,7 +96,7 @@ pub enum StoreError {
     /// A log segment is missing.
     #[error(
         "the log in {folder} is incomplete: {why}; nothing was changed; if the cluster has other NameNodes, replace \
-         this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
+         this one (`boomfs namenode replace`); otherwise run `boomfs recover`"
     )]
     Missing {
         folder: String,
@@ -122,13 +122,25 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Whether stored bytes are wrong or gone.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            StoreError::Corrupt { .. } | StoreError::Missing { .. } => true,
+            StoreError::Io { source, .. } => {
+                source.raw_os_error() == Some(crate::codec::errno::EIO)
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn corrupt(file: &Path, offset: u64, why: impl Into<String>) -> StoreError {
         let hint = if file.extension().is_some_and(|e| e == "ckpt") {
             "recovery from the previous checkpoint and the log is not possible; if the cluster has other NameNodes, \
-             replace this one (`boomfs namenode replace`); otherwise restore a backup (`boomfs restore`)"
+             replace this one (`boomfs namenode replace`); otherwise run `boomfs recover`, or restore a backup \
+             (`boomfs restore`)"
         } else {
-            "if the cluster has other NameNodes, replace this one (`boomfs namenode replace`); otherwise restore \
-             a backup (`boomfs restore`)"
+            "if the cluster has other NameNodes, replace this one (`boomfs namenode replace`); otherwise run \
+             `boomfs recover`"
         };
         StoreError::Corrupt {
             file: file.display().to_string(),

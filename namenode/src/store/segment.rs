@@ -136,7 +136,7 @@ fn read_next(scan: &mut Scan, bytes: &[u8], at: usize) -> Result<usize, BadRecor
 }
 
 /// A valid record that follows an invalid one.
-enum LaterRecord {
+pub(super) enum LaterRecord {
     Group(Group),
     Mark(Mark),
 }
@@ -152,7 +152,7 @@ impl LaterRecord {
 }
 
 /// The first valid record at or after `from`, with its offset.
-fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, LaterRecord)> {
+pub(super) fn next_valid(bytes: &[u8], from: usize) -> Option<(usize, LaterRecord)> {
     let rest = bytes.get(from..).unwrap_or_default();
     let starts = rest.windows(MAGIC.len()).enumerate();
     let starts = starts.filter(|(_, w)| *w == MAGIC).map(|(i, _)| from + i);

@@ -115,10 +115,10 @@ fn a_new_leader_waits_for_the_datanodes_that_had_reported_to_the_old_one() {
 #[test]
 fn a_backup_from_before_the_upgrade_needs_the_new_level_to_finish() {
     let mut c = without_invariants();
-    c.restart_with(|table, rows| {
-        if table == "rule_level" {
-            *rows = vec![overlog::Row::new(&[i(2)])];
-        }
+    c.restart_with(|table, rows| match table {
+        "rule_level" => *rows = vec![overlog::Row::new(&[i(2)])],
+        "last_block" => rows.clear(),
+        _ => {}
     });
     let r = &mut Restored::new(c, 2);
     let (a, blocks) = &mut r.rejoin_all();

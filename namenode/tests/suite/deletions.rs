@@ -232,7 +232,7 @@ fn garbage_is_deleted_in_steps_and_ignored_orders_starve_no_replica() {
         let commands: Vec<Command> = (0..250).map(|m| unlink(1, &format!("{n}.{m}"))).collect();
         c.batch(&mut a, &commands);
     }
-    let next = c.column("counter", 0)[0];
+    let next = file(&mut c, &mut a, "last", &nodes[..1]);
     let ignored = Vec::from_iter((next - 700..next - 1).map(|block| (block, 1, 1)));
     c.received("d1", nodes[0].1, &ignored, &[]);
     c.received("d2", nodes[1].1, &[(next - 1, 1, 1)], &[]);
@@ -254,13 +254,12 @@ fn pending_replicas_are_those_of_the_garbage_view() {
     let (mut c, mut a, nodes) = cluster(1, 2);
     let block = file(&mut c, &mut a, "f", &nodes[..1]);
     c.ok(&mut a, mkdir(1, "a"));
-    c.ok(&mut a, mkdir(1, "b"));
-    let next = c.column("counter", 0)[0];
+    let next = file(&mut c, &mut a, "last", &nodes[..1]);
     assert!(c.rows("pending_free").is_empty());
     let (short, deleted, corrupt) = ((block, 1, 0), (next - 1, 1, 1), (next - 2, 0, 0));
     c.received("d2", nodes[1].1, &[short, deleted, corrupt], &[]);
-    assert_eq!(c.column("garbage", 0), [block, next - 1]);
-    assert_eq!(c.rows("pending_free"), [[s("replicas"), i(2)]]);
+    assert_eq!(c.column("garbage", 0), [block, next - 2, next - 1]);
+    assert_eq!(c.rows("pending_free"), [[s("replicas"), i(3)]]);
 }
 
 #[test]

@@ -173,9 +173,17 @@ impl Driver {
         options.observe = crate::driver::observed(&program);
         options.max_rows = max_rows;
         let mut node = crate::driver::new_node(Arc::clone(&program), options).unwrap();
+        // A test that advances the counter makes up the blocks below it.
+        let before = self.node.rows(program.find("counter").unwrap()).unwrap();
+        let mut counter = before.clone();
+        change("counter", &mut counter);
         for id in durable {
             let mut rows = self.node.rows(id).unwrap();
-            change(&program.relation(id).name, &mut rows);
+            let name = &program.relation(id).name;
+            if name == "last_block" && counter != before {
+                rows.fill(Row::new(&[i(counter[0].values()[0].as_int().unwrap() - 1)]));
+            }
+            change(name, &mut rows);
             node.restore(id, rows).unwrap();
         }
         self.node = node;

@@ -416,7 +416,7 @@ fn the_work_of_listing_space_does_not_grow_with_the_snapshots_that_share_a_block
 
 #[test]
 fn a_saved_directory_does_not_bring_later_entries_into_a_snapshot() {
-    let (mut c, mut a, nodes) = cluster(1, 1);
+    let (mut c, mut a, nodes) = crate::datanodes::with_datanodes(Driver::at_level(3), 1);
     let (c, a) = (&mut c, &mut a);
     let [dir, _] = ["t", "u"].map(|name| c.attr(a, mkdir(1, name)).ino);
     let [first, second, replaced, added, replacing] =

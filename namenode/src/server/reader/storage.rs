@@ -1,4 +1,4 @@
-//! A DataNode's reports of its labels, its work on stripes, and the stripes that it has parts of.
+//! A DataNode's reports of its labels, its work on stripes and damaged blocks, and the stripes that it has parts of.
 
 use super::Reader;
 use super::error::Disconnect;
@@ -7,6 +7,9 @@ use boomfs_wire::{BlockId, CodingState, CodingTask, Stripe};
 
 /// The longest class or cause that is kept, in characters.
 const MAX_TEXT: usize = 512;
+
+/// Every other chunk of a block of 128 MiB.
+const MAX_RANGES: usize = 16_384;
 
 fn bounded(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
@@ -52,6 +55,27 @@ impl Reader {
         row.text(task.as_bytes()).text(state.as_bytes());
         row.uint(digest).text(cause.as_bytes()).close();
         self.queue_load("reports_coding", row).await
+    }
+
+    pub(super) async fn damage(
+        &mut self,
+        node: u64,
+        block: BlockId,
+        length: u64,
+        ranges: &[(u64, u64)],
+    ) -> Result<(), Disconnect> {
+        let mut row = Packer::new();
+        row.conn(self.conn.id)
+            .uint(node)
+            .open()
+            .uint(block.0)
+            .size(length)
+            .open();
+        for (offset, length) in ranges.iter().take(MAX_RANGES) {
+            row.open().size(*offset).size(*length).close();
+        }
+        row.close().close();
+        self.queue_load("reports_damage", row).await
     }
 
     pub(super) async fn stripes(
