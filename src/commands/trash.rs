@@ -4,6 +4,7 @@ mod copy;
 mod restore;
 mod scope;
 mod select;
+mod settings;
 
 use crate::admin::partitions;
 use crate::admin::queries::{collect, rows, rows_in_scope};

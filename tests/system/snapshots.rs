@@ -392,5 +392,23 @@ fn a_restore_can_be_previewed_and_undone_and_snapshots_have_mapped_pages() -> Re
     up.boomfs(&["snapshot", "restore", "/link", "undo"])?;
     until("its undo", || Ok(describe(&env, &dir)? == new))?;
     assert_eq!(env.sh(&up.mount, "readlink link")?, "d\n");
+
+    // That restore has destroyed something too, and took a snapshot without being asked.
+    let automatic = || env.sh(&dir, "ls .snapshot | grep ^before-restore- | xargs");
+    let name = automatic()?;
+    up.boomfs(&[
+        "snapshot",
+        "restore",
+        "/d",
+        name.trim(),
+        "--no-safety-snapshot",
+    ])?;
+    until("the automatic undo", || Ok(describe(&env, &dir)? == old))?;
+    env.sh(&dir, "rm gone")?;
+    let output = up.boomfs(&["snapshot", "restore", "/d", "s"])?;
+    assert_eq!(
+        (output.as_str(), automatic()?),
+        ("/d: restored; entries changed: 1\n", name)
+    );
     up.stop()
 }

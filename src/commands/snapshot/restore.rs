@@ -18,9 +18,13 @@ pub struct Args {
     /// Run the checks and list the changes, but make none
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// First take a snapshot with which the restore can be undone [default name: before-restore-TIME]
+    /// Name of the snapshot with which the restore can be undone. Without this option, one is taken unless the restore
+    /// only creates entries [default name: before-restore-TIME]
     #[arg(long, value_name = "NAME", require_equals = true)]
     safety_snapshot: Option<Option<OsString>>,
+    /// Take no such snapshot, so that all changes since NAME are lost for good
+    #[arg(long, conflicts_with = "safety_snapshot")]
+    no_safety_snapshot: bool,
     /// Restore the other files if some cannot be read in the snapshot; the exit code is then 1
     #[arg(long)]
     skip_damaged: bool,
@@ -40,27 +44,22 @@ pub async fn run(client: &Client, caller: &Caller, args: &Args) -> anyhow::Resul
     );
     let scope = Scope::find(remote, &path.at().path, args.name.as_bytes()).await?;
     state::await_safe_mode_end(&client.select_inode(scope.dir).await?).await?;
-    let safety = match &args.safety_snapshot {
-        Some(name) if !args.dry_run => Some(take_snapshot(remote, &scope, name.as_ref()).await?),
-        _ => None,
-    };
     let planned = Restore::plan(remote, &scope, args.skip_damaged).await;
-    match (&safety, &planned) {
-        (Some(name), Err(_)) => client.delete_snapshot(caller, scope.dir, name).await?,
-        (Some(name), Ok(_)) => {
-            let undo = if scope.exists {
-                "restore it"
-            } else {
-                "remove the path"
-            };
-            output::line(&format!(
-                "{path}: took the snapshot {}; {undo} to undo this command",
-                shown(name)
-            ))?;
-        }
-        (None, _) => {}
-    }
     let restore = planned.context("nothing was changed")?;
+    let destroys = restore.changes().any(|change| change.action != "create");
+    if !args.dry_run && !args.no_safety_snapshot && (destroys || args.safety_snapshot.is_some()) {
+        let name = args.safety_snapshot.as_ref().and_then(Option::as_ref);
+        let name = take_snapshot(remote, &scope, name).await?;
+        let undo = if scope.exists {
+            "restore it"
+        } else {
+            "remove the path"
+        };
+        output::line(&format!(
+            "{path}: took the snapshot {}; {undo} to undo this command",
+            shown(&name)
+        ))?;
+    }
     let count = restore.changes().count();
     if args.dry_run {
         for change in restore.changes() {
@@ -99,5 +98,5 @@ async fn take_snapshot(
     let default = format!("before-restore-{}", now.strftime("%Y-%m-%dT%H%M%S%.3fZ"));
     let name = name.map_or(default.as_bytes(), |name| name.as_bytes());
     let taken = client.create_snapshot(caller, scope.dir, name).await;
-    taken.context("cannot take the safety snapshot, so nothing was changed")
+    taken.context("nothing was changed, because the restore could not be undone; to restore anyway, pass --no-safety-snapshot; cannot take a snapshot first")
 }

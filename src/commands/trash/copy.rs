@@ -2,6 +2,7 @@
 //! copied, and the entry stays in the trash.
 
 use super::select::DeletedEntry;
+use super::settings::{self, Setting};
 use crate::admin::queries::rows;
 use boomfs_client::{
     Acl, At, Attr, Caller, Client, CreateFile, Error, FileWriter, Ino, Kind, Name, Seek, SetAttr,
@@ -87,12 +88,17 @@ impl Copier {
         at: At,
     ) -> anyhow::Result<Transfer> {
         let ino = entry.ino;
+        let partition = self.client.select(ino.partition()).await?;
+        let mut settings = settings::read(&partition, ino).await?;
         let source = if entry.is_dir {
             let query = format!(
                 "? saved(A.Mode, A.Uid, A.Gid, A.Atime, A.Mtime, Xattrs, Quota) :- trashed_directory({ino}, A, Xattrs, Quota);"
             );
-            let partition = self.client.select(ino.partition()).await?;
-            Source::Directory(rows(&partition, &query).await?.pop())
+            let saved: Option<SavedDirectory> = rows(&partition, &query).await?.pop();
+            if let Some([files, bytes]) = saved.as_ref().map(|saved| saved.quota.as_slice()) {
+                settings.push(Setting::Quota(*files, *bytes));
+            }
+            Source::Directory(saved)
         } else {
             Source::File(ino, Arc::clone(self.copies.entry(ino).or_default()))
         };
@@ -103,6 +109,7 @@ impl Copier {
                 at,
             },
             source,
+            settings,
         })
     }
 }
@@ -111,12 +118,17 @@ impl Copier {
 pub struct Transfer {
     target: Target,
     source: Source,
+    settings: Vec<Setting>,
 }
 
 impl Transfer {
     /// Fails like [`Client::undelete`]: an error that concerns only this entry is a refusal.
     pub async fn run(self) -> Result<Attr, Error> {
-        let Transfer { target, source } = self;
+        let Transfer {
+            target,
+            source,
+            settings,
+        } = self;
         let Target { client, caller, at } = &target;
         if client.lookup(caller, at, false).await.is_ok() {
             return Err(refusal(errno::EEXIST, "the destination exists"));
@@ -140,6 +152,9 @@ impl Transfer {
                 copied
             }
         };
+        if let Ok(made) = &copied {
+            settings::apply(client, caller, made.ino, settings).await?;
+        }
         copied.map_err(|error| match error {
             Error::Data { errno, .. } => refusal(errno, &error.to_string()),
             error => error,
@@ -182,13 +197,6 @@ impl Target {
             mtime_ns: saved.mtime_ns,
             xattrs: saved.xattrs.into_iter().map(xattr).collect(),
         };
-        if let [files, bytes] = *saved.quota.as_slice()
-            && self.caller.uid == 0
-        {
-            self.client
-                .set_quota(&self.caller, made.ino, files, bytes)
-                .await?;
-        }
         self.apply(&made, properties).await
     }
 
