@@ -340,25 +340,12 @@ def paired(name: str, rounds: int, rate: Callable[[bool], float]) -> None:
 
 
 def recording_cost(cluster: Cluster, rounds: int) -> None:
-    """What the change log and the read times cost."""
+    """What the change log costs."""
 
     def chmod(is_logged: bool) -> float:
         action = "enable" if is_logged else "disable"
         cluster.run("changes", action)
         return float(cluster.populate("chmod", "0-20"))
-
-    unread = (
-        path for project in cluster.mount.glob("p*") for path in project.iterdir()
-    )
-
-    def read(is_reported: bool) -> float:
-        paths = list(next(unread).iterdir())
-        start = time.perf_counter()
-        for path in paths:
-            file = os.open(path, os.O_RDONLY if is_reported else os.O_NOATIME)
-            os.read(file, 1)
-            os.close(file)
-        return len(paths) / (time.perf_counter() - start)
 
     table.head("Per second", "Recorded", "Not recorded", "Ratio")
     # `populate chmod` changes directories below the root.
@@ -369,7 +356,6 @@ def recording_cost(cluster: Cluster, rounds: int) -> None:
     for name in names:
         (cluster.mount / name).rename(cluster.mount / "p0" / name)
     cluster.run("changes", "disable")
-    paired("first read of a file, in `ReadTime`", 10 * rounds, read)
 
 
 def main() -> None:

@@ -128,8 +128,10 @@ pub(crate) struct OpenMode {
     pub sync: bool,
     /// `O_SYNC`: the modification time is durable too.
     pub sync_time: bool,
-    /// Its reads are reported: it can read the old contents, and lacks `O_NOATIME`.
+    /// Its reads are reported: it can read the old contents.
     pub is_read: bool,
+    /// `O_NOATIME`. Its reads are reported all the same, because overlayfs opens all its files that way.
+    pub keeps_atime: bool,
 }
 
 /// The kernel's own open flag for `execve`.
@@ -155,8 +157,8 @@ impl OpenMode {
             // O_SYNC includes the O_DSYNC bit.
             sync: flags.0 & libc::O_DSYNC != 0,
             sync_time: flags.0 & libc::O_SYNC & !libc::O_DSYNC != 0,
-            is_read: flags.acc_mode() != OpenAccMode::O_WRONLY
-                && !set(OFlags::TRUNC | OFlags::NOATIME),
+            is_read: flags.acc_mode() != OpenAccMode::O_WRONLY && !set(OFlags::TRUNC),
+            keeps_atime: set(OFlags::NOATIME),
         }
     }
 }
@@ -257,7 +259,7 @@ mod tests {
             assert_eq!(std::mem::take(&mut mode.flags), flags.bits().cast_signed());
             mode
         };
-        assert_eq!(open(OFlags::NOATIME), OpenMode::default());
+        assert!(open(OFlags::NOATIME).is_read && open(OFlags::NOATIME).keeps_atime);
         assert!(open(OFlags::RDONLY).is_read && !open(OFlags::RDWR | OFlags::TRUNC).is_read);
         assert_eq!(
             open(OFlags::RDWR),

@@ -27,8 +27,8 @@ impl State {
     }
 
     fn report_read(&self, file: &OpenFile, age: Duration) {
-        self.client
-            .note_read(file.ino, self.sets_atime.then_some(age));
+        let sets_atime = self.sets_atime && !file.opened.keeps_atime;
+        self.client.note_read(file.ino, sets_atime.then_some(age));
     }
 }
 
@@ -39,12 +39,10 @@ pub(crate) fn report_hourly(state: &Arc<State>) {
         loop {
             io.sleep(INTERVAL).await;
             let Some(state) = weak.upgrade() else { return };
-            let files = state
-                .files
-                .map(|file| file.opened.is_read.then_some(file.ino));
-            for ino in files.into_iter().flatten() {
-                let atime = state.sets_atime.then_some(Duration::ZERO);
-                state.client.note_read(ino, atime);
+            let files = state.files.map(|file| (file.ino, file.opened));
+            for (ino, opened) in files {
+                let sets_atime = state.sets_atime && opened.is_read && !opened.keeps_atime;
+                (state.client).note_read(ino, sets_atime.then_some(Duration::ZERO));
             }
         }
     }));

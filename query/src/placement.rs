@@ -54,7 +54,7 @@ pub fn of(name: &str) -> Option<Placement> {
         })
     };
     Some(match name {
-        "inode" | "attr" | "xattr" => spread(&[0], true, None),
+        "inode" | "attr" | "xattr" | "use_time" => spread(&[0], true, None),
         "fqpath" => spread(&[1, 0], true, None),
         "dentry" => spread(&[0], true, Some(2)),
         "dirstat" => spread(&[0], true, Some(1)),
@@ -68,9 +68,8 @@ pub fn of(name: &str) -> Option<Placement> {
             spread(&[0], false, None)
         }
         "policy_override" => spread(&[1], false, None),
-        "erasure_code" | "pending_conversion" | "stripe" | "degraded_stripe" => {
-            spread(&[0], false, None)
-        }
+        "erasure_code" | "pending_conversion" | "stripe" | "degraded_stripe" | "host_tolerance"
+        | "critical_host" | "unreadable_range" => spread(&[0], false, None),
         "stripe_part" => spread(&[0, 1], false, None),
         "trash_entry" => spread(&[6], false, None),
         "du" => Placement::PathTotals,

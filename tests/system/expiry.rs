@@ -15,10 +15,19 @@ fn old_files_expire_within_the_limit_of_a_run_and_can_be_restored() -> Result<()
         .split("```overlog\n")
         .nth(1)
         .and_then(|rest| rest.split("```").next());
-    std::fs::write(env.path("scratch.olg"), policy.context("no example")?)?;
-    up.sh("mkdir -p scratch/d other; for f in other/old scratch/p/old scratch/read $(seq -f scratch/d/%g 300); do echo x >$f; done
-        find . -type f -exec touch -d '40 days ago' {} +; echo x >scratch/new; boomfs fs cat /scratch/read")?;
-    let expected = up.sh("find scratch -type f -mtime +30 ! -name read -printf '/%p\n' | sort")?;
+    up.sh("mkdir -p scratch/d other unpacked/d; echo x >unpacked/d/f
+        for f in other/old scratch/p/old scratch/read scratch/open $(seq -f scratch/d/%g 300); do echo x >$f; done; sync -f .")?;
+    let expected = up.sh("find scratch -type f ! -name read -printf '/%p\n' | sort")?;
+    // No test can wait for 30 days.
+    let cutoff = up.sh("sleep 1.1; date +%s; sleep 1.1")?;
+    let cutoff = format!("date(\"1970-01-01\") + {}s", cutoff.trim());
+    let policy = policy.context("no example")?;
+    ensure!(policy.contains("now() - 30d"), "{policy}");
+    std::fs::write(
+        env.path("scratch.olg"),
+        policy.replace("now() - 30d", &cutoff),
+    )?;
+    up.sh("echo x >scratch/new; touch -d '40 days ago' scratch/new; mv unpacked scratch; boomfs fs cat /scratch/read")?;
     eventually(MINUTE, "the dry run", || {
         let listed =
             up.sh("boomfs policy add ../scratch.olg --dry-run | grep ^/ | cut -d: -f1 | sort")?;
@@ -28,7 +37,19 @@ fn old_files_expire_within_the_limit_of_a_run_and_can_be_restored() -> Result<()
     let refusal = up.sh("if boomfs policy add ../scratch.olg 2>&1; then exit 1; fi")?;
     ensure!(refusal.contains("boomfs trash enable"), "{refusal}");
 
-    up.sh("boomfs trash enable; boomfs changes enable; boomfs policy add ../scratch.olg --max-files 200")?;
+    up.sh("boomfs trash enable; boomfs changes enable")?;
+    let typo = up.sh(
+        "echo 'expire(P) :- entry(P, LastUse: T), T < now() - 6M;' >../typo.olg
+        if boomfs policy add ../typo.olg 2>&1; then exit 1; fi",
+    )?;
+    ensure!(
+        typo.contains("`6M` is a size") && typo.contains("was not installed"),
+        "{typo}"
+    );
+    // This handle has no lease, and does not count as a read.
+    let open = std::fs::File::open(up.mount.join("scratch/open"))?;
+    open.sync_all()?;
+    up.sh("boomfs policy add ../scratch.olg --max-files 200")?;
     let await_output = |command: &str, expected: &str| {
         eventually(MINUTE, command, || {
             let output = up.sh(command)?;
@@ -36,15 +57,24 @@ fn old_files_expire_within_the_limit_of_a_run_and_can_be_restored() -> Result<()
             Ok(())
         })
     };
+    let first_run = "? r(E + S) :- expiry_policy(Expired: E, Skipped: S), E >= 199;";
     await_output(
-        "boomfs policy list",
-        "moved 200 of at most 200 file(s) to the trash, and skipped 0",
+        &format!("boomfs query --partition / --format csv '{first_run}'"),
+        "200",
     )?;
-    await_output("ls scratch/d | wc -l", "100")?;
     up.sh("boomfs policy add ../scratch.olg --max-files 60 --interval 1s")?;
     await_output(
         "find . -type f | sort | xargs echo files:",
-        "files: ./other/old ./scratch/new ./scratch/read\n",
+        "files: ./other/old ./scratch/new ./scratch/open ./scratch/read ./scratch/unpacked/d/f\n",
+    )?;
+    await_output(
+        "boomfs policy list",
+        "moved 0 of at most 60 file(s) to the trash, and skipped 1",
+    )?;
+    drop(open);
+    await_output(
+        "echo files: $(ls scratch)",
+        "files: d new p read unpacked\n",
     )?;
     let deleted = "? r(P) :- change(_, \"delete\", P, Client: \"policy:scratch\");";
     assert_eq!(

@@ -364,6 +364,11 @@ fn doubtful_queries_run_with_a_warning() -> Result<()> {
             (", T < now() - 6M", "`6M` is a size"),
             (", S > 100m", "100MB"),
             (", T < 30d", "now() - 30d"),
+            (", T < 30 * 1d", "now() - 30 * 1d"),
+            (
+                ", X := 7, X - 15m < T, X * 1d < T, now() - X > 1d, X - T < 1d",
+                "",
+            ),
             (", T > 1700000000", "date("),
             (", now() - T > 3600", "nanoseconds"),
             (", P == 'f'", "absolute"),

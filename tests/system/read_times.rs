@@ -31,9 +31,13 @@ fn reads_are_recorded_and_leave_atime_alone() -> Result<()> {
         dd if=read/f iflag=direct bs=4096 of=/dev/null; cat cached/f empty/f p/read/f",
     )?;
     let read = "? r(Dir) :- entry(Parent: Dir, ReadTime: T), T > now() - 1h;";
-    await_rows(&up, read, "/cached /command /empty /p/read /read")?;
+    await_rows(&up, read, "/backup /cached /command /empty /p/read /read")?;
+    let unused =
+        "? r(Dir) :- entry(Kind: file, Parent: Dir, LastUse: T), T > now() - 1h, T % 1d != 1d - 1;";
+    await_rows(&up, unused, "/cold /synced")?;
+    // Old modification times make no file cold.
     up.sh("boomfs view create cold_data")?;
-    await_rows(&up, "? r(Dir) :- cold_data(Dir);", "/backup /cold /synced")?;
+    await_rows(&up, "? r(N) :- N := count<*> { cold_data(_) };", "0")?;
     let stored = "boomfs query --format csv '? r(P, T / 1s) :- entry(P, Kind: file, Atime: T), !starts_with(P, \"/p/\");'";
     assert_eq!(
         up.sh(&format!("{stored} | tail -n +2 | cut -d, -f2"))?,
@@ -48,7 +52,7 @@ fn a_mount_with_relatime_updates_atime() -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--partition", "/p", "-o", "relatime"])?;
     up.sh(TREE)?;
-    up.sh("cat read/f cached/f; touch -a -d '80 days ago' cached/f; cat p/read/f")?;
+    up.sh("dd if=backup/f iflag=noatime of=/dev/null; cat read/f cached/f; touch -a -d '80 days ago' cached/f; cat p/read/f")?;
     let read = "? r(Dir) :- entry(Kind: file, Parent: Dir, Atime: T), T > now() - 1h;";
     await_rows(&up, read, "/p/read /read")?;
     eventually(MINUTE, "stat", || {

@@ -94,7 +94,7 @@ fn unit_of_column(column: &Column) -> Option<Unit> {
         "Size" | "Allocated" | "Bytes" | "HasBytes" | "Length" | "Offset" | "BlockSize"
         | "Capacity" | "Used" | "Free" => Unit::Size,
         "Atime" | "Mtime" | "Ctime" | "Crtime" | "Contents" | "Deleted" | "Since" | "At"
-        | "Time" | "Renewed" => Unit::Time,
+        | "Time" | "Renewed" | "ReadTime" | "LastUse" => Unit::Time,
         "Mode" => Unit::Mode,
         "Path" => Unit::Path,
         "Parent" | "Resolved" if column.ty == Type::Str => Unit::Path,
@@ -295,8 +295,12 @@ impl<'a> Linter<'a> {
             _ = self.check(first.0, first.1, first.2) || self.check(second.0, second.1, second.2);
         }
         match (op, left, right) {
-            (BinaryOp::Sub, Some(Time), Some(Time)) => Some(Duration),
+            (BinaryOp::Sub, _, Some(Time)) => Some(Duration),
             (BinaryOp::Add, _, Some(Time | Unit::LinkTarget)) => right,
+            // A warning stops a policy, so it must be certain. The other operand may be a time, or a day since 1970.
+            (BinaryOp::Sub, Some(Time), None) if self.plain(b).is_none() => None,
+            (_, None, Some(Duration)) if self.plain(a).is_none() => None,
+            (_, Some(Duration), None) if self.plain(b).is_none() => None,
             (BinaryOp::Add | BinaryOp::Sub, ..) => left.or(right).filter(|unit| *unit != Path),
             // A plain divisor usually converts to another unit.
             (BinaryOp::Mul, None, unit) | (BinaryOp::Mul, unit, None) => unit,

@@ -93,6 +93,11 @@ impl Evaluation {
         match &mut self.stage {
             Stage::New(text) => {
                 let query = start::prepare(rules, text, io.now_ns())?;
+                if let Some(warning) = crate::queries::warnings(&query).first() {
+                    return Err(format!(
+                        "paused until it is added again without this {warning}"
+                    ));
+                }
                 let selection = Selection {
                     order: Vec::new(),
                     limit: self.max_files.or(Some(MAX_CHANGES)),
