@@ -253,6 +253,7 @@ function detailPanels() {
       ["Saved", (row) => size(row.Saved), "numeric"],
       ["Lack parts", (row) => count(row.Degraded), "numeric"],
       ["None to spare", (row) => (row.AtRisk > 0 ? badge(count(row.AtRisk), "bad") : "0"), "numeric"],
+      ["Hosts it can lose", (row) => (row.Hosts[0] === 0 ? badge("0", "bad") : String(row.Hosts[0] ?? "")), "numeric"],
     ]),
     tablePanel("Clients", named("clients"), [
       ["Session", (row) => String(row.Session)],

@@ -59,16 +59,29 @@ groups:
         annotations:
           summary: "DataNode {{ $labels.node }} is {{ $labels.state }}. See boomfs status."
 
-      # A new block also counts as missing until its replicas are reported, hence the second condition.
       - alert: BoomfsMissingBlocks
-        expr: >
-          max without (instance) (boomfs_cluster_missing_blocks) > 0
-          and min without (instance, node, address) (boomfs_cluster_datanode_up) == 0
-        for: 2m
+        expr: max without (instance) (boomfs_cluster_missing_blocks) > 0
+        for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "Some blocks have no live replica. Restart the dead DataNodes."
+          summary: "Some blocks cannot be read. Restart any dead DataNodes, and run boomfs fsck."
+
+      - alert: BoomfsStripesDependOnOneHost
+        expr: max without (instance) (boomfs_cluster_single_host_stripes) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Coded blocks would not survive the loss of one host. Run boomfs fsck."
+
+      - alert: BoomfsOutdatedNameNode
+        expr: max without (instance) (boomfs_cluster_refused_datanodes) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A NameNode runs on an older copy of its data directory. Run boomfs fsck."
 
       - alert: BoomfsDataLost
         expr: max without (instance) (boomfs_cluster_data_losses) > 0

@@ -12,7 +12,9 @@ tests:
       - { series: 'boomfs_cluster_datanode_up{instance="b",node="7"}', values: 1x29 0x29 }
       - { series: 'boomfs_cluster_namenode_impaired{instance="a",node="7",state="stalled"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_datanode_impaired{instance="a",node="7",state="slow"}', values: 0x29 1x29 }
-      - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 1x29 9x29 }
+      - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 0x19 1x1 0x7 9x29 }
+      - { series: 'boomfs_cluster_single_host_stripes{instance="a"}', values: 0x19 5x39 }
+      - { series: 'boomfs_cluster_refused_datanodes{instance="a"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_data_losses{instance="a"}', values: 0x29 1x29 }
       - { series: 'boomfs_cluster_under_replicated_blocks{instance="a"}', values: 0x19 5x39 }
       - { series: 'boomfs_cluster_free_bytes{instance="a"}', values: 11x29 9x29 }
@@ -65,7 +67,17 @@ tests:
         eval_time: 50m
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: "Some blocks have no live replica. Restart the dead DataNodes." }
+            exp_annotations: { summary: "Some blocks cannot be read. Restart any dead DataNodes, and run boomfs fsck." }
+      - alertname: BoomfsStripesDependOnOneHost
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "Coded blocks would not survive the loss of one host. Run boomfs fsck." }
+      - alertname: BoomfsOutdatedNameNode
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: "A NameNode runs on an older copy of its data directory. Run boomfs fsck." }
       - alertname: BoomfsDataLost
         eval_time: 50m
         exp_alerts:
@@ -111,3 +123,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, query: "q" }
             exp_annotations: { summary: "The saved query q fails. See the NameNode's log." }
+  - name: blocks are missing although all DataNodes are live
+    interval: 1m
+    input_series:
+      - { series: 'boomfs_cluster_datanode_up{instance="a",node="7"}', values: 1x10 }
+      - { series: 'boomfs_cluster_missing_blocks{instance="a"}', values: 1x10 }
+    alert_rule_test:
+      - alertname: BoomfsMissingBlocks
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: "Some blocks cannot be read. Restart any dead DataNodes, and run boomfs fsck." }

@@ -6,7 +6,7 @@ use crate::output;
 use boomfs_client::{NodeId, NodeStatus, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default, Deserialize, Serialize)]
 struct Usage {
@@ -24,6 +24,11 @@ pub struct Storage {
     /// Stripes that lack parts, and those among them that cannot lose another.
     degraded: u64,
     at_risk: u64,
+    /// The number of stripes by how many hosts they can lose.
+    host_tolerance: BTreeMap<u64, u64>,
+    conversions_lack_space: bool,
+    /// The DataNodes that show a NameNode's data directory to be an older copy.
+    refused: BTreeSet<u64>,
 }
 
 const USAGE: &str = "? r(Code, [Blocks, Bytes, Stored, Replicated]) :- erasure_usage(Code, Blocks, Bytes, Stored, Replicated);";
@@ -45,6 +50,15 @@ impl Storage {
                     all.at_risk += if have <= 1 { blocks } else { 0 };
                 }
             }
+            let tolerance = "? r(Hosts, Code, Blocks) :- code_tolerance(Code, Hosts, Blocks);";
+            for (hosts, _, blocks) in optional_rows::<(u64, String, u64)>(client, tolerance).await?
+            {
+                *all.host_tolerance.entry(hosts).or_default() += blocks;
+            }
+            let shortage = optional_rows::<(i64, i64)>(client, "? conversion_shortage(Since, At);");
+            all.conversions_lack_space |= !shortage.await?.is_empty();
+            let refused = optional_rows::<(u64,)>(client, "? refused_datanode(Node);").await?;
+            all.refused.extend(refused.into_iter().map(|(node,)| node));
             for (code, one) in codes {
                 let sum = all.usage.entry(code).or_default();
                 sum.blocks += one.blocks;
@@ -54,6 +68,19 @@ impl Storage {
             }
         }
         Ok(all)
+    }
+
+    /// What makes the cluster unhealthy.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let outdated = (!self.refused.is_empty()).then(|| {
+            format!(
+                "the NameNode runs on an older copy of its data directory, so it refuses {} DataNode(s) and deletes nothing: see `boomfs fsck`",
+                self.refused.len()
+            )
+        });
+        let exposed = (self.host_tolerance.get(&0))
+            .map(|stripes| format!("{stripes} stripe(s) can lose no host: see `boomfs fsck`"));
+        outdated.into_iter().chain(exposed)
     }
 
     pub fn has_classes(&self) -> bool {
@@ -92,6 +119,12 @@ impl Storage {
                 usage.blocks
             ));
         }
+        for (hosts, stripes) in &self.host_tolerance {
+            lines.push(format!("{stripes} stripe(s) can lose {hosts} host(s)"));
+        }
+        if self.conversions_lack_space {
+            lines.push("erasure coding waits: its conversions would take the space that is reserved for writers".to_owned());
+        }
         if self.degraded > 0 {
             lines.push(format!(
                 "{} stripe(s) lack parts, and {} of them have none to spare",
@@ -103,8 +136,10 @@ impl Storage {
 
     pub fn add_to(&self, status: &mut Map<String, Value>) {
         status.insert("storage_classes".to_owned(), json!(self.classes));
-        let erasure =
-            json!({"codes": self.usage, "degraded": self.degraded, "at_risk": self.at_risk});
+        let erasure = json!({
+            "codes": self.usage, "degraded": self.degraded, "at_risk": self.at_risk,
+            "host_tolerance": self.host_tolerance, "lacks_space": self.conversions_lack_space,
+        });
         status.insert("erasure".to_owned(), erasure);
     }
 }

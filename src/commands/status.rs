@@ -51,7 +51,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     client.close().await?;
     let insecure = discovery::is_insecure(&args.cluster)?;
-    let verdict = overall(&status, &reports, schedules.len(), undelivered.warning()) + &in_trash;
+    let warnings = storage.warnings().chain(undelivered.warning());
+    let verdict = overall(&status, &reports, schedules.len(), warnings) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status, impaired);
         if let Some(all) = all.as_object_mut() {
@@ -150,14 +151,14 @@ fn overall(
     total: &Status,
     reports: &[Report],
     failing_schedules: usize,
-    conflicts: Option<String>,
+    warnings: impl Iterator<Item = String>,
 ) -> String {
     let mut wrong = Vec::from_iter(Some(verdict(total)).filter(|verdict| verdict != "healthy"));
     wrong.extend(
         (failing_schedules > 0)
             .then(|| format!("{failing_schedules} snapshot schedule(s) failing")),
     );
-    wrong.extend(conflicts);
+    wrong.extend(warnings);
     let mut is_first = true;
     for report in reports {
         let problems = match &report.status {

@@ -5,7 +5,7 @@ use crate::paths::{ROOT, below, in_root};
 use crate::seeds::scaled;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{
-    Answer, Client, CreateFile, ErasureCode, Ino, NodeId, Op, ReadOp, SetAttr, errno,
+    Answer, Client, CreateFile, ErasureCode, Ino, NodeId, Op, ReadOp, Seek, SetAttr, errno,
 };
 use boomfs_io::Io;
 use boomfs_io::sim::World;
@@ -331,10 +331,7 @@ fn one_more_lost_part_is_reported_and_never_truncates_the_file() -> Result<()> {
         scene.io.sleep(Duration::from_secs(100)).await;
         let error = scene.verify().await.err().context("the file was read")?;
         let number = error.downcast_ref().map(boomfs_client::Error::errno);
-        ensure!(
-            matches!(number, Some(errno::EIO | errno::ETIMEDOUT)),
-            "{error:#}"
-        );
+        ensure!(number == Some(errno::EIO), "{error:#}");
         let status = scene.client.status().await?;
         assert_eq!((status.missing, status.lost), (2, 0));
         assert_eq!(
@@ -423,6 +420,89 @@ fn a_coded_file_is_at_risk_in_the_rack_of_its_parts() -> Result<()> {
         let rows: Vec<(String, u32, usize)> = scene.rows(view).await?;
         ensure!(matches!(rows[..], [(_, 1, LENGTH)]), "{rows:?}");
         Ok(())
+    })
+}
+
+#[test]
+fn a_rebuild_that_crowds_two_hosts_is_reported_until_a_third_returns() -> Result<()> {
+    with_coded_file("aaabbbccc", (4, 2), async |scene| {
+        let tolerance = "? r(Hosts, Blocks) :- code_tolerance(_, Hosts, Blocks);";
+        assert_eq!(scene.rows::<(u32, u32)>(tolerance).await?, [(1, 2)]);
+        (7..=9).for_each(|number| scene.cluster.crash_datanode(number));
+        scene.until_dead(&[7, 8, 9]).await?;
+        scene.settle().await?;
+        assert_eq!(scene.rows::<(u32, u32)>(tolerance).await?, [(0, 2)]);
+        let check = boomfs_namenode::fsck::checks().find(|check| check.name == "host_tolerance");
+        let findings = scene
+            .client
+            .query(&check.context("no check")?.query(b"/"), 9)
+            .await?
+            .rows;
+        let expected = "2 stripe(s) can lose no host: they cannot be read without a or b";
+        ensure!(
+            findings.len() == 1 && findings.concat().contains(expected),
+            "{findings:?}"
+        );
+        for number in 7..=9 {
+            scene.cluster.start_datanode_on("c", number).await?;
+        }
+        scene.until_any("? code_tolerance(\"4+2\", 1, 2);").await
+    })
+}
+
+#[test]
+fn a_truncated_block_frees_its_space() -> Result<()> {
+    // The first is coded again, and the second is too short for that.
+    for (size, stored) in [
+        (BLOCK / 4 * 3, 3 * (BLOCK / 8 * 3 + CHUNK)),
+        (5_000, 3 * 5_000),
+    ] {
+        with_coded_file("abcd", (2, 1), async |scene| {
+            let shorter = SetAttr {
+                size: Some(size as u64),
+                ..SetAttr::default()
+            };
+            scene
+                .client
+                .setattr(&ROOT, &in_root("file"), shorter)
+                .await?;
+            scene.data.truncate(size);
+            let total = format!(
+                "? r(Bytes) :- Bytes := sum<Length> {{ replica(_, _, _, Length) }}, Bytes == {stored};"
+            );
+            scene.until_any(&total).await
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_block_with_holes_is_coded_and_keeps_them() -> Result<()> {
+    let world = World::new(1);
+    world.run(async {
+        let mut scene = Scene::start(&world, "abcd").await?;
+        // The hole spans the end of the first part.
+        let hole = 50 * CHUNK..70 * CHUNK;
+        let writer = scene.client.open_write(&ROOT, scene.ino).await?;
+        writer.punch(hole.start as u64..hole.end as u64).await?;
+        writer.close().await?;
+        scene.data.splice(hole.clone(), vec![0; hole.len()]);
+        scene.until_any("? block_holes(Block, Bytes);").await?;
+        scene.set_code(2, 1).await?;
+        scene.settle().await?;
+        ensure!(
+            scene
+                .rows::<(u64,)>("? r(Block) :- stripe(Block);")
+                .await?
+                .len()
+                == 2
+        );
+        let client = scene.cluster.client("reader").await?;
+        let seek = async |what, from: usize| client.seek(scene.ino, what, from as u64).await;
+        assert_eq!(seek(Seek::Hole, 0).await?, Some(hole.start as u64));
+        assert_eq!(seek(Seek::Data, hole.start).await?, Some(hole.end as u64));
+        assert_eq!(seek(Seek::Hole, hole.end).await?, Some(LENGTH as u64));
+        scene.verify().await
     })
 }
 

@@ -21,16 +21,23 @@ pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
         &[("available", status.is_some().into(), help)],
     );
     if let Some((mut status, impaired)) = status {
-        let ((), failing) = tokio::join!(
+        let ((), failing, exposed, refused) = tokio::join!(
             add_partitions(cluster, snapshot, &mut status),
-            failing_schedules(cluster)
+            sum(cluster, "N := count<*> { failing_schedule(_, _) }"),
+            sum(cluster, "N := sum<Blocks> { code_tolerance(_, 0, Blocks) }"),
+            sum(cluster, "N := count<*> { refused_datanode(_) }"),
         );
-        if let Some(count) = failing {
-            let help = "Snapshot schedules whose last attempt failed.";
+        #[rustfmt::skip]
+        let counts = [
+            ("failing_snapshot_schedules", failing, "Snapshot schedules whose last attempt failed."),
+            ("single_host_stripes", exposed, "Coded blocks that the loss of one host would make unreadable."),
+            ("refused_datanodes", refused, "DataNodes that show a NameNode to run on an older copy of its directory."),
+        ];
+        for (name, count, help) in counts {
             add(
                 snapshot,
                 &[],
-                &[("failing_snapshot_schedules", count, help)],
+                count.map(|count| (name, count, help)).as_slice(),
             );
         }
         add_status(snapshot, &status);
@@ -38,17 +45,18 @@ pub(super) async fn collect(cluster: &Cluster, snapshot: &mut Snapshot) {
     }
 }
 
-/// `None` if a partition does not answer, or runs an earlier release.
-async fn failing_schedules(cluster: &Cluster) -> Option<u64> {
+/// The sum over all partitions of the `N` that `body` defines. `None` if one does not answer, or runs an earlier release.
+async fn sum(cluster: &Cluster, body: &str) -> Option<u64> {
     let counting = async {
-        let mut count = 0;
-        for (_, client) in cluster.client().await?.scope().await? {
-            let failing = client.query("? failing_schedule(Dir, Name);", 10_000);
-            count += failing.await?.rows.len() as u64;
+        let mut sum = 0;
+        for (_, client) in cluster.client().await.ok()?.scope().await.ok()? {
+            let answer = client.query(&format!("? r(N) :- {body};"), 1).await.ok()?;
+            let [count]: [u64; 1] = serde_json::from_str(answer.rows.first()?).ok()?;
+            sum += count;
         }
-        Ok::<_, Error>(count)
+        Some(sum)
     };
-    tokio::time::timeout(TIMEOUT, counting).await.ok()?.ok()
+    tokio::time::timeout(TIMEOUT, counting).await.ok()?
 }
 
 async fn health(client: &Client) -> Result<(Status, [Vec<Impairment>; 2]), Error> {

@@ -64,11 +64,18 @@ struct Progress {
     missing: u64,
     /// The causes of recent failures.
     errors: Vec<String>,
+    #[serde(skip)]
+    lacks_space: bool,
 }
 
-const PROGRESS: &str = "tree(Ino) :- tree(Dir), dentry(Dir, _, Ino);
-    used(Block) :- tree(Ino), fileblock(Ino, _, Block);
-    due(Block) :- used(Block), pending_conversion(Block);
+const BLOCKS: &str = "tree(Ino) :- tree(Dir), dentry(Dir, _, Ino);
+    used(Block) :- tree(Ino), fileblock(Ino, _, Block);";
+
+/// Has a row if a block of the tree does not fit, and none has for 10 s, in which deleted files free their space.
+const SHORTAGE: &str = "? r(Since) :- conversion_shortage(Since, At), At - Since >= 10s,
+    refused_conversion(Block), used(Block);";
+
+const PROGRESS: &str = "due(Block) :- used(Block), pending_conversion(Block);
     gone(Block) :- due(Block), replicas(Block, 0);
     busy(Block) :- due(Block), Now := now(), is_being_written(Block, Now), notin gone(Block);
     left(Block) :- due(Block), notin gone(Block), notin busy(Block);
@@ -180,18 +187,27 @@ async fn wait(tops: &[(Client, Ino)], json: bool) -> anyhow::Result<()> {
     let poll = async || {
         let mut all = Progress::default();
         for (client, ino) in tops {
-            for one in status_rows::<Progress>(client, &format!("tree({ino}); {PROGRESS}")).await? {
+            let in_tree = |query| format!("tree({ino}); {BLOCKS} {query}");
+            for one in status_rows::<Progress>(client, &in_tree(PROGRESS)).await? {
                 all.coded += one.coded;
                 all.replicated += one.replicated;
                 all.left += one.left;
                 all.open += one.open;
                 all.missing += one.missing;
+                let shortage = optional_rows::<(i64,)>(client, &in_tree(SHORTAGE)).await?;
+                all.lacks_space |= one.left > 0 && !shortage.is_empty();
                 all.errors.extend(one.errors);
             }
         }
         Ok(all)
     };
-    let last = follow(json, poll, |now| now.left == 0).await?;
+    let last = follow(json, poll, |now| now.left == 0 || now.lacks_space).await?;
+    ensure!(
+        !last.lacks_space,
+        "{} block(s) cannot be converted, because that would take the space that is reserved for writers; they follow \
+         when you remove files or add DataNodes",
+        last.left
+    );
     ensure!(
         last.missing == 0,
         "{} block(s) cannot be converted, because they cannot be read; see `boomfs fsck`",
