@@ -28,6 +28,7 @@ mod processes;
 mod restore;
 mod run;
 mod snapshots;
+mod space;
 pub mod testbed;
 mod workload;
 
@@ -205,6 +206,7 @@ pub fn run<'a>(testbed: &'a dyn Testbed, settings: &'a Settings) -> testbed::Tas
         }
         audit::metadata(&run).await?;
         snapshots::delete_all(&run).await?;
+        space::check_no_leak(&run).await?;
         let digests = audit::digests(&run).await?;
         let counts = run.counts.take();
         Ok(Summary {

@@ -116,6 +116,19 @@ fn partial_failures_lose_no_synced_data() -> Result<()> {
 }
 
 #[test]
+fn background_jobs_yield_to_users_on_a_nearly_full_cluster() -> Result<()> {
+    let from = number("BOOMFS_SIM_SEED", 1)?;
+    let count = number("BOOMFS_SIM_SEEDS", scaled(20)?)?;
+    let failure = first(from..=from + count - 1, |seed| {
+        let mut settings = settings(seed, "nearly-full");
+        settings.length = Length::Rounds(1);
+        let failure = simulate(&settings).1.err()?;
+        Some(failure.context(format!("seed {seed}")))
+    });
+    failure.map_or(Ok(()), Err)
+}
+
+#[test]
 fn a_seed_replays_exactly() -> Result<()> {
     let mut settings = settings(1, "crash-client");
     settings.length = Length::Rounds(1);

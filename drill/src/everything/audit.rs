@@ -14,7 +14,7 @@ const READERS: usize = 4;
 /// The number of a file's last operations that an error shows.
 const HISTORY: usize = 16;
 /// The checks of fsck that report lost data. The others find only bugs.
-const LOSS_CHECKS: [&str; 2] = ["missing_blocks", "lost_data"];
+const LOSS_CHECKS: [&str; 3] = ["missing_blocks", "unreadable_ranges", "lost_data"];
 
 /// A way to read files.
 #[derive(Clone, Copy)]
@@ -175,7 +175,7 @@ pub async fn after_round(run: &Run<'_>) -> Result<()> {
 }
 
 /// Ends all drains and maintenances.
-async fn resume_datanodes(run: &Run<'_>) -> Result<()> {
+pub async fn resume_datanodes(run: &Run<'_>) -> Result<()> {
     let resume = async || {
         let nodes: Vec<(u64,)> = run.query(0, "? r(Node) :- out_of_service(Node);").await?;
         for (node,) in nodes {

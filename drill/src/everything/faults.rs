@@ -5,7 +5,7 @@
 use super::run::{CLIENTS, DATANODES, Run};
 use super::testbed::{Node, Task, client_host};
 use super::workload::{WORK_MS, work, work_as, work_without};
-use super::{audit, disks, gateways, members, restore};
+use super::{audit, disks, gateways, members, restore, space};
 use crate::hosts::PartialFault;
 use anyhow::{Context, Result};
 use futures_util::future::{try_join, try_join_all};
@@ -25,6 +25,7 @@ pub const FAULTS: &[Fault] = &[
         Box::pin(during_work(run, members::change(run)))
     }),
     ("empty-trash", |run| Box::pin(empty_trash(run))),
+    ("nearly-full", |run| Box::pin(space::nearly_full(run))),
     ("lose-datanode", |run| Box::pin(disks::lose(run))),
     ("roll-back-datanode", |run| Box::pin(disks::roll_back(run))),
     ("outdated-copy", |run| {

@@ -30,6 +30,7 @@ pub struct Processes {
     /// The operations of the drill, and what each server wrote to stderr.
     log: File,
     started: Instant,
+    capacities: RefCell<BTreeMap<Node, Option<u64>>>,
     running: RefCell<BTreeMap<Node, Process>>,
     addrs: BTreeMap<Node, String>,
     _ports: Vec<Port>,
@@ -124,6 +125,7 @@ impl Processes {
             log: File::create(&log).with_context(|| format!("cannot create {}", log.display()))?,
             started: Instant::now(),
             running: RefCell::default(),
+            capacities: RefCell::default(),
             addrs,
             _ports: ports,
             hosts,
@@ -160,6 +162,9 @@ impl Processes {
         command
             .args(["--listen", &self.addr(node), "--data"])
             .arg(self.path(node));
+        if let Some(Some(bytes)) = self.capacities.borrow().get(&node) {
+            command.arg(format!("--capacity={bytes}"));
+        }
         if !join.is_empty() {
             command.args(["--join", &join.join(",")]);
         }
@@ -263,6 +268,10 @@ impl Testbed for Processes {
             self.running.borrow_mut().insert(node, process);
             Ok(())
         })
+    }
+
+    fn limit_capacity(&self, node: Node, bytes: Option<u64>) {
+        self.capacities.borrow_mut().insert(node, bytes);
     }
 
     fn crash(&self, node: Node) -> Task<'_, ()> {

@@ -63,6 +63,8 @@ pub trait Testbed {
     fn format(&self, replication: u32) -> Task<'_, ()>;
     /// Starts a node. A NameNode with an empty disk joins those at `join`, or else founds its partition.
     fn start(&self, node: Node, join: Vec<String>) -> Task<'_, ()>;
+    /// Limits the bytes that a DataNode may store, from its next start on.
+    fn limit_capacity(&self, node: Node, bytes: Option<u64>);
     /// Crashes a running node. It may lose data that it has not synced.
     fn crash(&self, node: Node) -> Task<'_, ()>;
     /// Suspends or resumes a running node.

@@ -35,6 +35,7 @@ pub struct Machines {
     /// The handles that keep the servers running.
     running: RefCell<BTreeMap<Node, Box<dyn Any>>>,
     snapshots: RefCell<BTreeMap<&'static str, Snapshot>>,
+    capacities: RefCell<BTreeMap<Node, Option<u64>>>,
     told: RefCell<Vec<String>>,
 }
 
@@ -44,6 +45,7 @@ impl Machines {
             world: world.clone(),
             running: RefCell::default(),
             snapshots: RefCell::default(),
+            capacities: RefCell::default(),
             told: RefCell::default(),
         }
     }
@@ -120,8 +122,9 @@ impl Testbed for Machines {
                     Box::new(self.start_namenode(node, partition == 0, join).await?)
                 }
                 Node::DataNode(_) => {
-                    let config =
+                    let mut config =
                         boomfs_datanode::Config::new(DATA, self.addr(node), root_addrs(self));
+                    config.capacity = self.capacities.borrow().get(&node).copied().flatten();
                     Box::new(DataNode::start(self.host(node), config).await?)
                 }
                 Node::Gateway(_) => {
@@ -139,6 +142,10 @@ impl Testbed for Machines {
             self.running.borrow_mut().insert(node, server);
             Ok(())
         })
+    }
+
+    fn limit_capacity(&self, node: Node, bytes: Option<u64>) {
+        self.capacities.borrow_mut().insert(node, bytes);
     }
 
     fn crash(&self, node: Node) -> Task<'_, ()> {
