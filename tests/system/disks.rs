@@ -68,7 +68,13 @@ fn fill_and_free(env: &TestEnv, mount: &Path, status: impl Fn() -> Result<Value>
     let at = |name: &str| mount.join(name);
     write(&at("kept"), 20)?;
     write(&at("large"), 40)?;
-    fill(&at("last"))?;
+    // The mount's journal may be on the same disk, and frees some space after each sync.
+    for name in ["last", "rest", "end"] {
+        fill(&at(name))?;
+        if verdict(&status()?).contains("no space") {
+            break;
+        }
+    }
     let full = status()?;
     ensure!(verdict(&full).contains("no space"), "{full}");
     has(&at("kept"), 20)?;
