@@ -395,10 +395,13 @@ fn fsck_needs_no_new_relation_on_the_earlier_release() {
     let new_relations = |query: String| -> BTreeSet<String> {
         let calls = query.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_');
         let is_new = |call: &&str| {
-            let is_relation = call
+            let name = call
                 .strip_suffix('(')
-                .is_some_and(|name| today.find(name).is_some());
-            is_relation && !released.contains(&format!(" {call}"))
+                .filter(|name| today.find(name).is_some());
+            name.is_some_and(|name| {
+                !released.contains(&format!(" {call}"))
+                    && !released.contains(&format!("alias {name} = "))
+            })
         };
         calls.filter(is_new).map(str::to_owned).collect()
     };
