@@ -199,9 +199,9 @@ class BrowserTest(unittest.TestCase):
         self.cluster.run(f"fs {self.cluster.find} setec --wait 2+1 /")
         cells = self.panel("Erasure coding").get_by_role("cell")
         shown = ["2+1", "1.0 MiB in 1 block", "1.5 MiB"]
-        expect(cells).to_have_text([*shown, "0", "0"])
+        expect(cells).to_have_text([*shown, "0", "0", "1"])
         self.cluster.datanodes[0].process.kill()
-        expect(cells).to_have_text([*shown, "1", "1"])
+        expect(cells).to_have_text([*shown, "1", "1", "0"])
         self.follow("/large")
         expect(self.panel("Blocks")).to_contain_text("1 of 2erasure-coded")
 
