@@ -41,7 +41,9 @@ async fn local_checkpoint(program: &Program, dir: &IntactDir) -> Result<(Local, 
         };
         match read.await {
             Ok(local) => return Ok((local, entry + 1)),
-            Err(ServerError::Store(damage)) => tracing::info!("skipping a checkpoint: {damage}"),
+            Err(ServerError::Store(damage)) if damage.is_damage() => {
+                tracing::info!("skipping a checkpoint: {damage}");
+            }
             Err(other) => return Err(other),
         }
     }
@@ -81,7 +83,9 @@ async fn checkpoint(
         };
         match read.await {
             Ok(()) => return rules.start(false, now(io)).map(|_| (rules, slot)),
-            Err(ServerError::Store(damage)) => tracing::info!("skipping a checkpoint: {damage}"),
+            Err(ServerError::Store(damage)) if damage.is_damage() => {
+                tracing::info!("skipping a checkpoint: {damage}");
+            }
             Err(other) => return Err(other),
         }
     }
