@@ -11,6 +11,16 @@ const MAX_TEXT: usize = 512;
 /// Every other chunk of a block of 128 MiB.
 const MAX_RANGES: usize = 16_384;
 
+/// At most `MAX_RANGES` pairs of offset and length that cover the ascending `ranges`: the last one spans all the rest.
+fn bounded_ranges(ranges: &[(u64, u64)]) -> impl Iterator<Item = (u64, u64)> {
+    let (exact, rest) = ranges.split_at(ranges.len().min(MAX_RANGES - 1));
+    let span = |(&(start, _), &(offset, length)): (&(u64, u64), &(u64, u64))| {
+        (start, offset.saturating_add(length).saturating_sub(start))
+    };
+    let rest = rest.first().zip(rest.last()).map(span);
+    exact.iter().copied().chain(rest)
+}
+
 fn bounded(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
 }
@@ -71,8 +81,8 @@ impl Reader {
             .uint(block.0)
             .size(length)
             .open();
-        for (offset, length) in ranges.iter().take(MAX_RANGES) {
-            row.open().size(*offset).size(*length).close();
+        for (offset, length) in bounded_ranges(ranges) {
+            row.open().size(offset).size(length).close();
         }
         row.close().close();
         self.queue_load("reports_damage", row).await
@@ -103,5 +113,23 @@ impl Reader {
             self.queue_load("reports_stripes", row).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_RANGES, bounded_ranges};
+
+    #[test]
+    fn every_lost_range_is_covered_however_many_there_are() {
+        for count in [0, 1, MAX_RANGES - 1, MAX_RANGES, MAX_RANGES + 5] {
+            let ranges: Vec<_> = (0..count as u64).map(|at| (at * 10, 4)).collect();
+            let mut expected = ranges.clone();
+            if count > MAX_RANGES {
+                expected.truncate(MAX_RANGES - 1);
+                expected.push(((MAX_RANGES as u64 - 1) * 10, 54));
+            }
+            assert_eq!(bounded_ranges(&ranges).collect::<Vec<_>>(), expected);
+        }
     }
 }
