@@ -194,8 +194,10 @@ async fn wait(tops: &[(Client, Ino)], json: bool) -> anyhow::Result<()> {
                 all.left += one.left;
                 all.open += one.open;
                 all.missing += one.missing;
-                let shortage = optional_rows::<(i64,)>(client, &in_tree(SHORTAGE)).await?;
-                all.lacks_space |= one.left > 0 && !shortage.is_empty();
+                if one.left > 0 {
+                    let shortage = optional_rows::<(i64,)>(client, &in_tree(SHORTAGE)).await?;
+                    all.lacks_space |= !shortage.is_empty();
+                }
                 all.errors.extend(one.errors);
             }
         }
