@@ -61,7 +61,11 @@ pub(crate) fn select(node: &mut Node, query: &Prepared, settings: &Settings) -> 
         true => oneshot::select(query, &mut |rel| node.rows(rel), settings),
         false => lookup(node, query, settings),
     };
-    evaluation.map_err(Error::Invalid)
+    let evaluation = evaluation.map_err(Error::Invalid)?;
+    let mut rows = evaluation.rows.iter().flatten();
+    rows.try_for_each(overlog::Row::check_depth)
+        .map_err(Error::Invalid)?;
+    Ok(evaluation)
 }
 
 /// Runs a query on the node's own indexes.

@@ -29,6 +29,9 @@ pub struct Options {
     pub max_rows: u64,
     /// The iteration limit for recursive kept views.
     pub max_rounds: u64,
+    /// With a limit, a run is rolled back if it stores or emits a larger row, or one whose lists are nested too deeply
+    /// to be decoded.
+    pub max_row_bytes: Option<usize>,
     /// The number of table changes to buffer before building an arrangement batch. Affects only performance.
     pub recent_rows: usize,
 }
@@ -43,6 +46,7 @@ impl Options {
             max_ticks: 1_000,
             max_rows: 10_000_000,
             max_rounds: 10_000,
+            max_row_bytes: None,
             recent_rows: 1_536,
         }
     }
@@ -120,6 +124,14 @@ pub enum RunError {
         /// The view and the limit that it exceeded.
         reason: String,
     },
+    /// A row does not meet [`Options::max_row_bytes`].
+    #[error("run rolled back: cannot store or send a row of {relation}: {reason}")]
+    Row {
+        /// Its relation.
+        relation: String,
+        /// The limit that it exceeds.
+        reason: String,
+    },
     /// The program uses something that cannot be planned.
     #[error("cannot plan rule {rule}: {reason}")]
     Plan {
@@ -143,6 +155,7 @@ impl RunError {
             RunError::Limit { limit, rules } => (rules, format!("exceeded the limit of {limit}")),
             RunError::View { rule, reason } | RunError::Plan { rule, reason } => (rule, reason),
             RunError::Input { event, reason } => (event, reason),
+            RunError::Row { relation, reason } => (relation, reason),
         };
         (
             rules,

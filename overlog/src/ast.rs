@@ -454,6 +454,8 @@ pub enum AggOp {
     Top,
     /// The N least X, ascending, without repeats.
     Least,
+    /// The least X that at least P percent of the matches do not exceed. P is a literal.
+    Percentile,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -35,6 +35,7 @@ use crate::definitions::Named;
 use crate::diag::{Diagnostic, Severity, code, plural};
 use crate::functions::{Function, builtins};
 use crate::ir::{FnId, Program, RelId, RelKind, Relation, Span, Type};
+use crate::parser::translation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -207,6 +208,8 @@ impl<'a> Checker<'a> {
                 .filter(|k| !k.starts_with('$') && !k.contains('#'));
             if name.text == "not" {
                 diag = diag.hint("write negation without parentheses: not relation(X)");
+            } else if let Some(hint) = translation(&name.text).filter(|_| self.query) {
+                diag = diag.hint(hint);
             } else if let Some(near) = nearest(&name.text, known.map(String::as_str)) {
                 diag = diag.hint(format!("did you mean {near}?"));
             }
@@ -294,12 +297,10 @@ impl<'a> Checker<'a> {
                         name.text,
                         plural(f.args.len(), "argument")
                     );
-                    self.hinted(
-                        code::FUNCTION_ARITY,
-                        span,
-                        message,
-                        format!("{}({})", name.text, types.join(", ")),
-                    );
+                    let hint = translation(&name.text).filter(|_| arity == 1);
+                    let hint =
+                        hint.unwrap_or_else(|| format!("{}({})", name.text, types.join(", ")));
+                    self.hinted(code::FUNCTION_ARITY, span, message, hint);
                 }
                 None => {
                     let mut diag = Diagnostic::error(
@@ -310,6 +311,8 @@ impl<'a> Checker<'a> {
                     let names = self.host.iter().chain(builtins()).map(|f| f.name.as_str());
                     if self.query && self.names.contains_key(&name.text) {
                         diag = diag.hint(format!("a relation cannot be part of an expression; to negate it, write: not {}(..)", name.text));
+                    } else if let Some(hint) = translation(&name.text) {
+                        diag = diag.hint(hint);
                     } else if let Some(near) = nearest(&name.text, names) {
                         diag = diag.hint(format!("did you mean {near}?"));
                     }

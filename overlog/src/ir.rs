@@ -224,7 +224,8 @@ pub enum HeadArg {
 #[derive(Clone, Debug)]
 pub struct Aggregate {
     pub op: AggOp,
-    /// Its arguments: none for `count<*>`; two for `argmin`, `argmax`, `top`, `least` (N, X); else one.
+    /// Its arguments: none for `count<*>`; two for `argmin`, `argmax`, `top`, `least` (N, X), `percentile` (P, X);
+    /// else one.
     pub args: Vec<Expr>,
 }
 

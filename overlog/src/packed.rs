@@ -64,6 +64,24 @@ impl Row {
         Some((Row(bytes.get(..bytes.len() - rest.len())?.into()), rest))
     }
 
+    /// Fails if [`Row::values`] would leave out a value.
+    ///
+    /// # Errors
+    /// Its lists are nested too deeply.
+    pub fn check_depth(&self) -> Result<(), String> {
+        // Each level takes two bytes.
+        let mut rest = if self.0.len() > 2 * MAX_DEPTH {
+            &*self.0
+        } else {
+            &[]
+        };
+        while !rest.is_empty() {
+            let too_deep = || format!("a value has lists nested more than {MAX_DEPTH} deep");
+            rest = pass(rest, 0).ok_or_else(too_deep)?;
+        }
+        Ok(())
+    }
+
     /// The packed bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

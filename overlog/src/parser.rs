@@ -6,11 +6,13 @@ mod decl;
 mod expr;
 mod query;
 mod rule;
+mod sql;
 
 pub use decl::is_type;
 pub use expr::{is_constant, is_variable};
 pub use query::{Query, Script, Statement, StatementKind, parse_query, parse_script, statements};
 pub use rule::aggregate_named;
+pub(crate) use sql::translation;
 
 use crate::ast::{Expr, ExprKind, Ident, Item, Term, UnaryOp};
 use crate::diag::{Diagnostic, code};
@@ -199,8 +201,27 @@ impl Parser {
 
     fn expected<T>(&mut self, what: &str) -> Parse<T> {
         let message = format!("expected {what}, found {}", self.peek().describe());
-        let diag = Diagnostic::error(code::SYNTAX, &self.token_span(), message);
+        let mut diag = Diagnostic::error(code::SYNTAX, &self.token_span(), message);
+        diag.hint = self.sql_hint();
         self.fail(diag)
+    }
+
+    /// The translation of an SQL word at a syntax error. It was consumed if it could be a value.
+    fn sql_hint(&self) -> Option<String> {
+        let back = |count| self.tokens.get(self.at.checked_sub(count)?);
+        let call = back(2).filter(|_| *self.peek() == Tok::Star);
+        let word = |token: &Token| match &token.tok {
+            Tok::Ident(word) => Some(word.clone()),
+            _ => None,
+        };
+        let near = [self.token(0), back(1), self.token(1)]
+            .into_iter()
+            .flatten();
+        let keywords = near
+            .filter_map(word)
+            .filter(|word| !sql::is_aggregate(word));
+        let mut words = keywords.chain(call.and_then(word));
+        words.find_map(|word| translation(&word))
     }
 
     fn eat(&mut self, tok: &Tok) -> bool {

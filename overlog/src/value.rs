@@ -297,3 +297,21 @@ pub(crate) fn abbreviated(x: &Value) -> String {
         }
     }
 }
+
+impl Value {
+    /// The position from 0, among `count` sorted values, of the percentile that this number names. `None` unless it is
+    /// from 0 to 100.
+    pub(crate) fn percentile_rank(&self, count: usize) -> Option<usize> {
+        // With whole millionths of a percent, 99.9% of 1,000 is exactly 999.
+        const ALL: u128 = 100_000_000;
+        let percent = match self {
+            Value::Int(percent) => *percent as f64,
+            Value::Float(percent) => *percent,
+            _ => return None,
+        };
+        let share = (0.0..=100.0)
+            .contains(&percent)
+            .then_some((percent * 1e6).round() as u128)?;
+        usize::try_from((share * count as u128).div_ceil(ALL).saturating_sub(1)).ok()
+    }
+}

@@ -137,7 +137,10 @@ fn combiner(op: AggOp) -> Option<AggOp> {
 }
 
 fn counts_matches(op: AggOp) -> bool {
-    matches!(op, AggOp::CountAll | AggOp::Sum | AggOp::Avg | AggOp::List)
+    matches!(
+        op,
+        AggOp::CountAll | AggOp::Sum | AggOp::Avg | AggOp::List | AggOp::Percentile
+    )
 }
 
 fn of_var(op: AggOp, var: VarId) -> Aggregate {

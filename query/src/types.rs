@@ -13,7 +13,7 @@ pub fn column_types(program: &Program, rule: &Rule) -> Vec<Type> {
             AggOp::CountAll | AggOp::Count => Type::Int,
             AggOp::Avg => Type::Float,
             AggOp::Sum | AggOp::Min | AggOp::Max | AggOp::Any => of(agg.args.first()),
-            AggOp::ArgMin | AggOp::ArgMax => of(agg.args.get(1)),
+            AggOp::ArgMin | AggOp::ArgMax | AggOp::Percentile => of(agg.args.get(1)),
             AggOp::List | AggOp::Set | AggOp::Top | AggOp::Least => Type::List,
         },
     };

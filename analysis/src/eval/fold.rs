@@ -106,6 +106,6 @@ fn contribute(op: AggOp, kept: &mut Vec<Vec<Value>>, args: &Vec<Value>) {
         AggOp::Min | AggOp::Any | AggOp::ArgMin => kept.truncate(1),
         AggOp::Max | AggOp::ArgMax => drop(kept.drain(..kept.len() - 1)),
         AggOp::Count | AggOp::Set | AggOp::Top | AggOp::Least => kept.dedup(),
-        AggOp::CountAll | AggOp::Sum | AggOp::Avg | AggOp::List => {}
+        AggOp::CountAll | AggOp::Sum | AggOp::Avg | AggOp::List | AggOp::Percentile => {}
     }
 }

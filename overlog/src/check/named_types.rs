@@ -61,7 +61,7 @@ impl Builder<'_, '_> {
                     self.named_in_values(body);
                     let value = match agg.op {
                         AggOp::Min | AggOp::Max | AggOp::Any => agg.args.first(),
-                        AggOp::ArgMin | AggOp::ArgMax => agg.args.get(1),
+                        AggOp::ArgMin | AggOp::ArgMax | AggOp::Percentile => agg.args.get(1),
                         _ => None,
                     };
                     (var, value)

@@ -40,7 +40,9 @@ impl Builder<'_, '_> {
                 RArg::Var(var) => self.narrow(*var, column.ty, span),
                 RArg::Const(value) if !column.ty.admits(value) => {
                     let message = column_mismatch(&relation, column, &named(value));
-                    self.c.error(code::TYPE_OF_ARGUMENT, span, message);
+                    let mut diag = Diagnostic::error(code::TYPE_OF_ARGUMENT, span, message);
+                    diag.hint = self.number_for(value).filter(|_| column.ty == Type::Int);
+                    self.c.report(diag);
                 }
                 _ => {}
             }
@@ -148,7 +150,12 @@ impl Builder<'_, '_> {
             }
             RKind::Binary(op, x, y) => {
                 let (a, b) = (self.type_of(x, report), self.type_of(y, report));
-                self.type_of_binary(*op, a, b, &e.span, report)
+                let number = match (&x.kind, &y.kind, a, b) {
+                    (RKind::Const(text), _, _, Type::Int)
+                    | (_, RKind::Const(text), Type::Int, _) => self.number_for(text),
+                    _ => None,
+                };
+                self.type_of_binary(*op, (a, b), number, &e.span, report)
             }
             RKind::Cond(c, x, y) => {
                 let condition = self.type_of(c, report);
@@ -197,11 +204,38 @@ impl Builder<'_, '_> {
         }
     }
 
+    /// A hint for a string that stands where an int is needed.
+    fn number_for(&self, value: &Value) -> Option<String> {
+        let Value::Str(text) = value else {
+            return None;
+        };
+        let has = |name: &str| self.c.host.iter().any(|function| function.name == name);
+        let value = crate::value::abbreviated(value);
+        match **text {
+            [b'0'..=b'9', _, _, _, b'-' | b'/', ..]
+            | [_, _, b'.' | b'/', _, _, b'.' | b'/', ..]
+                if has("date") =>
+            {
+                let is_iso = text.len() >= 10 && text.get(4) == Some(&b'-');
+                let example = if is_iso { &value } else { "\"2026-01-31\"" };
+                Some(format!("a time is an int; write date({example})"))
+            }
+            [b'0'..=b'9', ..] => Some(
+                "write a number without quotes and spaces, as in 100MB, 30d or 0o644".to_owned(),
+            ),
+            [b'a'..=b'z', ..] if has("user_id") => Some(format!(
+                "a user or group is user_id({value}) or group_id({value}); a time is now() - 1d or date(\"2026-01-31\")"
+            )),
+            _ => None,
+        }
+    }
+
+    /// `number` is the hint for a comparison with a string.
     fn type_of_binary(
         &mut self,
         op: BinaryOp,
-        a: Type,
-        b: Type,
+        (a, b): (Type, Type),
+        number: Option<String>,
         span: &Span,
         report: bool,
     ) -> Type {
@@ -223,7 +257,12 @@ impl Builder<'_, '_> {
             let (sign, left, right) = (crate::expr::symbol(op), a.name(), b.name());
             let message = format!("cannot apply `{sign}` to {left} and {right}");
             let mut diag = Diagnostic::error(code::TYPE_OF_OPERANDS, span, message);
-            diag.hint = conversion(a, b).map(str::to_owned);
+            // Strings of digits are not ordered like their numbers, and only `+` applies to strings.
+            let is_arithmetic = op != BinaryOp::Add && [a, b].contains(&Type::Int);
+            diag.hint = match is_arithmetic && [a, b].contains(&Type::Str) {
+                true => number.or_else(|| Some("int(..) converts a string of digits".to_owned())),
+                false => conversion(a, b).map(str::to_owned),
+            };
             self.c.report(diag);
         }
         match op {
@@ -293,7 +332,9 @@ impl Builder<'_, '_> {
             }
             AggOp::Avg => Type::Float,
             AggOp::Sum | AggOp::Min | AggOp::Max | AggOp::Any => first,
-            AggOp::ArgMin | AggOp::ArgMax => types.get(1).copied().unwrap_or(Type::Any),
+            AggOp::ArgMin | AggOp::ArgMax | AggOp::Percentile => {
+                types.get(1).copied().unwrap_or(Type::Any)
+            }
             AggOp::Top | AggOp::Least if join(first, Type::Int).is_none() => {
                 let message = format!(
                     "the first argument of top or least must be an int, not {}",

@@ -40,6 +40,8 @@ pub enum Acc {
     },
     /// All values, sorted when the aggregate finishes.
     List(Vec<Vec<u8>>),
+    /// The percentage, and all values.
+    Percentile(Value, Vec<Vec<u8>>),
     /// The distinct values.
     Set(BTreeSet<Vec<u8>>),
     /// `top` or `least`.
@@ -129,6 +131,7 @@ impl Acc {
                 split: 0,
             },
             AggOp::List => Acc::List(Vec::new()),
+            AggOp::Percentile => Acc::Percentile(percent(agg), Vec::new()),
             AggOp::Set => Acc::Set(BTreeSet::new()),
             AggOp::Top | AggOp::Least => Acc::Extreme {
                 items: BTreeSet::new(),
@@ -186,6 +189,7 @@ impl Acc {
                 }
             }
             Acc::List(items) => items.push(first.to_vec()),
+            Acc::Percentile(_, items) => items.push(second.to_vec()),
             Acc::Set(items) => {
                 items.insert(first.to_vec());
             }
@@ -242,6 +246,11 @@ impl Acc {
                 items.sort_unstable();
                 write_list(items.iter(), &mut out);
             }
+            Acc::Percentile(percent, mut items) => {
+                items.sort_unstable();
+                let rank = percent.percentile_rank(items.len());
+                return Ok(rank.and_then(|rank| items.into_iter().nth(rank)));
+            }
             Acc::Set(items) => write_list(items.iter(), &mut out),
             Acc::Extreme {
                 mut items,
@@ -255,6 +264,14 @@ impl Acc {
             Acc::Failed(error) => return Err(error),
         }
         Ok(Some(out))
+    }
+}
+
+/// The first argument of `percentile`, which the parser has checked.
+pub(crate) fn percent(agg: &Aggregate) -> Value {
+    match agg.args.first() {
+        Some(Expr::Const(percent)) => percent.value().clone(),
+        _ => Value::Int(0),
     }
 }
 

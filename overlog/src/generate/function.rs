@@ -610,11 +610,14 @@ impl Function<'_> {
                 let add = format!("add({})", convert(x, tx, Ty::Int));
                 make("Sum".into(), add, "end()?", Ty::Int, false)
             }
-            // Floats are left to the interpreter.
-            AggOp::Avg => {
+            // Floats and percentiles are left to the interpreter.
+            AggOp::Avg | AggOp::Percentile => {
                 let add = "add(None::<i64>?)".to_string();
                 let end = "end().and(None::<B<'t>>)?";
-                make("Sum".into(), add, end, Ty::Packed(Type::Float), false)
+                match agg.op {
+                    AggOp::Avg => make("Sum".into(), add, end, Ty::Packed(Type::Float), false),
+                    _ => make("Sum".into(), add, end, Ty::Packed(Type::Any), false),
+                }
             }
             AggOp::Min | AggOp::Any => make(one("Least"), add, "end()", tx, true),
             AggOp::Max => make(one("Greatest"), add, "end()", tx, true),

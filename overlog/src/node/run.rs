@@ -10,12 +10,42 @@ use crate::dataflow::tick::{Context, Mode, Plan};
 use crate::engine::changes::Changes;
 use crate::engine::state::Delta;
 use crate::engine::tables::key_of;
-use crate::ir::{Action, RelId, RelKind, Rule, TableClass};
+use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass};
 use crate::packed::Row;
 use crate::value::Value;
 use bumpalo::Bump;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+
+fn check_rows(
+    program: &Program,
+    changes: &[Delta],
+    output: &Output,
+    max: usize,
+) -> Result<(), RunError> {
+    let stored = changes
+        .iter()
+        .filter(|(.., inserted)| *inserted)
+        .map(|(rel, row, _)| (rel, row));
+    let sent = output
+        .messages
+        .iter()
+        .map(|message| (&message.rel, &message.row));
+    let observed = output.observed.iter().map(|(rel, row)| (rel, row));
+    let rows = stored.chain(sent).chain(observed);
+    let rows = rows.map(|(rel, row)| (&program.relation(*rel).name, row));
+    let mut rows = rows.chain(output.violations.iter().map(|(name, row)| (name, row)));
+    rows.try_for_each(|(name, row)| {
+        let checked = match row.as_bytes().len() {
+            bytes if bytes > max => Err(format!("it has {bytes} bytes, and the limit is {max}")),
+            _ => row.check_depth(),
+        };
+        checked.map_err(|reason| RunError::Row {
+            relation: name.clone(),
+            reason,
+        })
+    })
+}
 
 impl Node {
     /// Performs the first run. If the store is `new`, also inserts the facts of durable tables.
@@ -95,7 +125,11 @@ impl Node {
             std::mem::take(&mut context.output),
             std::mem::take(&mut context.changes),
         );
-        if let Err(error) = outcome {
+        let checked = |()| match self.dataflow.plan.options.max_row_bytes {
+            Some(max) => check_rows(&self.program, &changes, &output, max),
+            None => Ok(()),
+        };
+        if let Err(error) = outcome.and_then(checked) {
             let back = changes
                 .into_iter()
                 .rev()

@@ -6,6 +6,7 @@ use crate::ast::{Agg, Arg, ArgValue, Atom, Expr, ExprKind, Ident, Item, Modifier
 use crate::diag::{Diagnostic, code, plural};
 use crate::ir::{AggOp, UnaryOp};
 use crate::lexer::{Tok, Token};
+use crate::value::Value;
 
 impl Parser {
     /// `[public] [name:] [delete|update|next] head [:- body];`
@@ -184,7 +185,7 @@ impl Parser {
 
     /// `count<X>`, from its name on.
     fn aggregate(&mut self, op: AggOp) -> Parse<Agg> {
-        let start = self.here();
+        let (start, is_median) = (self.here(), self.is_word(0, "median"));
         self.advance();
         self.expect(&Tok::Lt)?;
         if op == AggOp::Count && *self.peek() == Tok::Star {
@@ -197,16 +198,27 @@ impl Parser {
             });
         }
         // A comparison needs parentheses here, because `>` closes the aggregate.
-        let args = list(self, &Tok::Gt, Parser::sum)?;
+        let mut args = list(self, &Tok::Gt, Parser::sum)?;
         let span = self.span_from(start);
         let wanted = match op {
             AggOp::ArgMin | AggOp::ArgMax | AggOp::Top | AggOp::Least => 2,
+            AggOp::Percentile if !is_median => 2,
             _ => 1,
         };
         if args.len() != wanted {
             let wanted = plural(wanted, "argument");
             let message = format!("this aggregate takes {wanted}, not {}", args.len());
             return self.fail(Diagnostic::error(code::FUNCTION_ARITY, &span, message));
+        }
+        if is_median {
+            args.insert(0, Expr::new(ExprKind::Const(Value::Int(50)), &span));
+        }
+        if let (AggOp::Percentile, Some(percent)) = (op, args.first())
+            && !matches!(&percent.kind, ExprKind::Const(p) if p.percentile_rank(1).is_some())
+        {
+            let message = "the first argument of percentile must be a literal from 0 to 100";
+            let diag = Diagnostic::error(code::TYPE_OF_OPERANDS, &percent.span, message);
+            return self.fail(diag.hint("write percentile<95, X> or percentile<99.9, X>"));
         }
         Ok(Agg { op, args, span })
     }
@@ -376,6 +388,7 @@ pub fn aggregate_named(name: &str) -> Option<AggOp> {
         "argmax" => AggOp::ArgMax,
         "top" => AggOp::Top,
         "least" => AggOp::Least,
+        "median" | "percentile" => AggOp::Percentile,
         _ => return None,
     })
 }

@@ -6,7 +6,7 @@ use super::context::Context;
 use super::meter::{Meter, Reservation};
 use super::ranking::rank;
 use super::short_keys::{ShortKey, ShortKeys};
-use crate::engine::agg::{Acc, int_total};
+use crate::engine::agg::{Acc, int_total, percent};
 use crate::engine::tables::end_of;
 use crate::eval::Slots;
 use crate::exact_sum::ExactSum;
@@ -388,6 +388,16 @@ impl State {
             AggOp::CountAll => Ok(pack(Value::Int(contributions))),
             AggOp::Count => Ok(pack(Value::Int(self.values.keys.len() as i64))),
             AggOp::Sum | AggOp::Avg => self.total(column.agg.op == AggOp::Avg, contributions),
+            AggOp::Percentile => {
+                let rank = percent(&column.agg).percentile_rank(contributions as usize);
+                meter.charge(self.values.keys.len());
+                let mut seen = 0;
+                let found = self.values.keys.iter().find(|(_, count)| {
+                    seen += **count as usize;
+                    rank.is_some_and(|rank| seen > rank)
+                });
+                Ok(found.map(|(args, _)| packed::split_first(args).1.to_vec()))
+            }
             op => {
                 let (mut acc, mut bytes) = (Acc::new(&column.agg), 0);
                 let mut list = vec![packed::LIST];

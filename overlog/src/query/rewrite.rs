@@ -288,9 +288,13 @@ impl Catalog {
         agg.op = match agg.op {
             AggOp::CountAll | AggOp::Count | AggOp::Sum => AggOp::Sum,
             AggOp::List | AggOp::Set | AggOp::Top | AggOp::Least => AggOp::List,
-            AggOp::Avg | AggOp::Min | AggOp::Max | AggOp::Any | AggOp::ArgMin | AggOp::ArgMax => {
-                AggOp::Any
-            }
+            AggOp::Avg
+            | AggOp::Min
+            | AggOp::Max
+            | AggOp::Any
+            | AggOp::ArgMin
+            | AggOp::ArgMax
+            | AggOp::Percentile => AggOp::Any,
         };
         (agg.op == AggOp::List).then(|| {
             let result = std::mem::replace(var, fresh(names, "_"));

@@ -35,10 +35,12 @@ impl Stream {
             (_, Some(feed)) if feed.waiting.get() && !feed.has_moments() => Status::UpToDate,
             _ => Status::Working,
         };
+        let page = self.context.page.take().0;
+        page.added.iter().try_for_each(Row::check_depth)?;
         Ok(Page {
             run: self.feed.as_ref().map_or(self.run, |feed| feed.run.get()),
             status,
-            ..self.context.page.take().0
+            ..page
         })
     }
 

@@ -28,7 +28,7 @@ impl Warnings {
                 false => format!(" in {rule}"),
             };
             self.pending.borrow_mut().push(format!(
-                "the result may be wrong, because rows for which an expression{place} failed were left out: {error}"
+                "the result may be wrong, because an expression{place} failed for some rows: {error}"
             ));
         }
     }

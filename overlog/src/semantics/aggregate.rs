@@ -36,6 +36,12 @@ pub fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value
         ),
         AggOp::ArgMin => return Ok(first().zip(second()).min().map(|(_, y)| y.clone())),
         AggOp::ArgMax => return Ok(first().zip(second()).max().map(|(_, y)| y.clone())),
+        AggOp::Percentile => {
+            let mut items: Vec<&Value> = second().collect();
+            items.sort();
+            let rank = first().next().and_then(|p| p.percentile_rank(items.len()));
+            return Ok(rank.and_then(|rank| items.get(rank).copied().cloned()));
+        }
         AggOp::Top | AggOp::Least => {
             let items: Vec<Value> = second()
                 .cloned()

@@ -61,6 +61,7 @@ const QUERIES: &[&str] = &[
     "? r(I, J, count<*>) :- inode(I, U, _), inode(J, _, S), U + 1 == S % 3 && I != J;",
     "? r(U, sum<S> / count<*>, max<S> - min<S>) :- inode(_, U, S);",
     "? r(D, count<*> { entry(D, _, _) } + 1) :- dir(D);",
+    "? r(U, median<S>, percentile<90, P>) :- file(P, I, S), inode(I, U, _);",
 ];
 
 #[derive(Clone, Default)]

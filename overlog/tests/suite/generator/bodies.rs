@@ -242,6 +242,7 @@ impl Rule<'_, '_> {
                     format!("argmax<{}, {}>", self.value(Int), self.value(Int)),
                     Int,
                 ),
+                7 if self.c.below(2) == 0 => (format!("percentile<40, {}>", self.value(Int)), Int),
                 7 => (format!("any<{}>", self.value(Int)), Int),
                 _ => (format!("count<{}>", self.value(Int)), Int),
             },
