@@ -1,4 +1,4 @@
-//! Facts from CSV files, as spreadsheets and people write them. A doubtful file gives an error or a warning.
+//! Facts from CSV files, as spreadsheets and people write them. A doubtful file is an error.
 
 use crate::csv_records::{Field, Record, Records};
 use crate::error::{Error, Result, count, invalid};
@@ -13,12 +13,7 @@ const MAX_TITLES: usize = 20;
 const SAMPLE: usize = 200;
 
 /// Reads one fact from each record.
-pub(crate) fn parse(
-    program: &Program,
-    name: &str,
-    file: &Source,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<Fact>> {
+pub(crate) fn parse(program: &Program, name: &str, file: &Source) -> Result<Vec<Fact>> {
     let Some(rel) = program.find(name).filter(|_| !name.starts_with("sys_")) else {
         return invalid(format!(
             "cannot load {}: the program has no relation {name}; declare it, or correct the name in --facts",
@@ -28,7 +23,15 @@ pub(crate) fn parse(
     let relation = program.relation(rel);
     let at = |line: usize, why: &str| format!("{}, row {line}: {why}", file.name);
     let layout = Layout::detect(relation, &file.text).map_err(|why| Error::Invalid(at(1, &why)))?;
-    warnings.extend(layout.doubt().map(|(line, why)| at(line, &why)));
+    if let Some((line, why)) = layout.doubt() {
+        return invalid(at(
+            line,
+            &format!(
+                "{why}; if the file is right as it is, add the header {}",
+                layout.names()
+            ),
+        ));
+    }
     let (mut facts, mut lines) = (Vec::new(), Vec::new());
     for record in layout.data() {
         let record = record.map_err(|(line, why)| Error::Invalid(at(line, why)))?;
@@ -45,14 +48,19 @@ pub(crate) fn parse(
         facts.push(Fact { rel, row });
         lines.push(record.line);
     }
-    warnings.extend(repeated_key(relation, &facts, &lines).map(|(line, why)| at(line, &why)));
+    if let Some((line, why)) = repeated_key(relation, &facts, &lines) {
+        return invalid(at(line, &why));
+    }
     if let Some((fact, line)) = facts.last().zip(lines.last())
-        && fact.row.first().is_some_and(is_label_of_total)
+        && facts.len() > 1
+        && fact
+            .row
+            .iter()
+            .find(|value| value.as_bytes() != Some(&[]))
+            .is_some_and(is_label_of_total)
     {
-        warnings.push(at(
-            *line,
-            "it was loaded as a fact; if it is a total, delete it",
-        ));
+        let why = "it looks like a total; delete it, or move it up if it is a fact";
+        return invalid(at(*line, why));
     }
     Ok(facts)
 }
@@ -219,20 +227,16 @@ impl<'a> Layout<'a> {
                 .any(|f| !f.is_quoted && f.text.contains(','))
         };
         let why = if first.fields.iter().any(is_name) {
-            format!(
-                "it was loaded as a fact; a header must name all the columns {}",
-                self.names()
-            )
+            "it looks like a header, but does not name all columns".to_owned()
         } else if first.width() == 1
             && !is_full(first)
             && others.len() > 1
             && others.iter().all(is_full)
         {
-            "it was loaded as a fact; if it is a title, delete it or add a header below it"
-                .to_owned()
+            "it looks like a title; delete it".to_owned()
         } else if columns.len() == 1 && sample.iter().all(has_comma) {
             format!(
-                "each line was loaded as one value, because {} has one column",
+                "the lines seem to have several fields, but {} has one column",
                 self.relation.name
             )
         } else {
@@ -243,10 +247,14 @@ impl<'a> Layout<'a> {
 }
 
 fn is_label_of_total(value: &Value) -> bool {
-    let text = value.as_bytes().unwrap_or_default().to_ascii_lowercase();
+    let text = value
+        .as_bytes()
+        .unwrap_or_default()
+        .trim_ascii()
+        .to_ascii_lowercase();
     matches!(
         text.strip_suffix(b":").unwrap_or(&text),
-        b"total" | b"totals" | b"grand total" | b"sum"
+        b"total" | b"totals" | b"grand total" | b"subtotal" | b"sum"
     )
 }
 
@@ -275,10 +283,33 @@ fn repeated_key(relation: &Relation, facts: &[Fact], lines: &[usize]) -> Option<
         (*row != fact.row).then(|| {
             (
                 *line,
-                format!("row {earlier} has the same key, and {name} keeps only the greater row"),
+                format!("row {earlier} has the same key, and {name} can hold only one of them; delete the other"),
             )
         })
     })
+}
+
+/// An int that a spreadsheet wrote as `520000.0` or `5.2E+05`. The digits are shifted, because a float would round.
+fn whole_number(word: &str) -> Option<i64> {
+    let (mantissa, exponent) = word.split_once(['e', 'E']).unwrap_or((word, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    // In `520.000`, the point may separate thousands.
+    let is_grouped = fraction.len() == 3 && mantissa == word;
+    let is_digits = fraction.bytes().all(|byte| byte.is_ascii_digit());
+    let digits: i128 = format!("{whole}{fraction}")
+        .parse()
+        .ok()
+        .filter(|_| is_digits && !is_grouped)?;
+    let shift = exponent
+        .parse::<i32>()
+        .ok()?
+        .checked_sub(fraction.len().try_into().ok()?)?;
+    let scale = 10_i128.checked_pow(shift.unsigned_abs())?;
+    let number = match shift < 0 {
+        true => (digits % scale == 0).then_some(digits / scale),
+        false => digits.checked_mul(scale),
+    };
+    number?.try_into().ok()
 }
 
 fn value(column: &Column, field: &str) -> Option<Value> {
@@ -287,7 +318,7 @@ fn value(column: &Column, field: &str) -> Option<Value> {
     match column.ty {
         Type::Str => Some(Value::str(field)),
         Type::Addr => Some(Value::addr(word)),
-        Type::Int => int(),
+        Type::Int => int().or_else(|| whole_number(word).map(Value::Int)),
         Type::Float => word.parse().ok().map(Value::float),
         Type::Bool => word.to_ascii_lowercase().parse().ok().map(Value::Bool),
         Type::Any => int().or_else(|| Some(Value::str(field))),

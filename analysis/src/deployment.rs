@@ -140,9 +140,9 @@ impl Deployment {
         let sources = (0..).zip(&program.sources);
         let zeros =
             sources.flat_map(|(id, source)| overlog::lexer::leading_zeros(id, &source.text));
-        let mut warnings = Vec::from_iter(zeros.map(|warning| warning.render(&program.sources)));
+        let warnings = Vec::from_iter(zeros.map(|warning| warning.render(&program.sources)));
         for (name, file) in &setup.facts {
-            all.extend(csv_facts::parse(&program, name, file, &mut warnings)?);
+            all.extend(csv_facts::parse(&program, name, file)?);
         }
         let location = |fact: &Fact| fact.row.get(program.relation(fact.rel).location?).cloned();
         let located: Vec<Value> = all.iter().filter_map(location).collect();

@@ -2,7 +2,7 @@
 //! PowerShell saves redirected output as UTF-16.
 
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
@@ -42,12 +42,25 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     })
 }
 
-/// Reads a file and [decodes](decode) it.
+/// Reads a file of at most 1 MiB, such as a configuration, and [decodes](decode) it.
 ///
 /// # Errors
-/// It cannot be read, or is not text.
+/// It cannot be read, is too large, or is not text.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&std::fs::read(path)?)
+    read_from(std::fs::File::open(path)?, 1)
+}
+
+/// Like [`read`], for a source of at most `max_mib` MiB. A device such as `/dev/zero` never ends.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_from(source: impl Read, max_mib: u64) -> io::Result<String> {
+    let (mut bytes, max) = (Vec::new(), max_mib << 20);
+    if source.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
+        let why = format!("it exceeds the limit of {max_mib} MiB; check that it is the right file");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    decode(&bytes)
 }
 
 /// A single value without the white space and byte order mark around it, which `$(cat FILE)` passes on.
@@ -67,6 +80,16 @@ pub fn variable(name: &str) -> Option<OsString> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endless_source_is_refused() {
+        assert_eq!(
+            read_from(io::repeat(b'a').take(1 << 20), 1).unwrap().len(),
+            1 << 20
+        );
+        let error = read_from(io::repeat(b'a'), 1).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+    }
 
     #[test]
     fn a_byte_order_mark_selects_the_encoding() {

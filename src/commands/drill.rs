@@ -281,6 +281,8 @@ async fn drill_and_judge(
             .iter()
             .try_for_each(|path| write(path, &junit::document(name, time, &checks)))
     };
+    let reports = args.html.iter().chain(&args.json);
+    (reports.filter(|path| path.as_os_str() != "-")).try_for_each(|path| check_writable(path))?;
     // A drill that is killed must not leave the result of an earlier one.
     write_junit(Some("the drill did not finish".to_owned()), &[])?;
     let outcome = drill(args, dir, course, stop).await;
@@ -290,6 +292,20 @@ async fn drill_and_judge(
         bail!("the drill failed its checks; see the report");
     }
     written
+}
+
+/// Leaves the file as it is.
+fn check_writable(path: &Path) -> anyhow::Result<()> {
+    let is_new = path.symlink_metadata().is_err();
+    let opened = std::fs::File::options()
+        .append(true)
+        .create(true)
+        .open(path);
+    opened.with_context(|| format!("cannot write {}", path.display()))?;
+    if is_new {
+        std::fs::remove_file(path).with_context(|| path.display().to_string())?;
+    }
+    Ok(())
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {

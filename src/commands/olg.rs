@@ -69,7 +69,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 
 fn format(file: &Path, check: bool) -> anyhow::Result<()> {
     let name = file.display();
-    let old = boomfs_io::text::read(file).with_context(|| format!("cannot read {name}"))?;
+    let old = std::fs::File::open(file).and_then(|file| boomfs_io::text::read_from(file, 1024));
+    let old = old.with_context(|| format!("cannot read {name}"))?;
     let new = overlog::format(&old).map_err(|mut diagnostics| {
         for source in &mut diagnostics.sources {
             source.name = name.to_string();

@@ -284,3 +284,17 @@ fn a_user_drills_an_application_whose_mount_is_killed() -> Result<()> {
     assert!(output.ok()?.contains("killed workers: 4;"));
     Ok(())
 }
+
+#[test]
+fn a_drill_does_not_start_if_it_cannot_write_a_report() -> Result<()> {
+    let env = test_env()?;
+    for option in ["--json", "--html", "--junit"] {
+        let ran = env.boomfs(&["drill", "calm", "--data", "data", option, "missing/report"])?;
+        ensure!(
+            ran.code == Some(1) && ran.stderr.contains("cannot write missing/report"),
+            "{ran}"
+        );
+        ensure!(fs::read_dir(env.path("data")).map_or(0, Iterator::count) == 0);
+    }
+    Ok(())
+}

@@ -299,18 +299,23 @@ fn the_lineage_drill_reads_each_write_from_one_survivor() -> Result<()> {
 }
 
 #[test]
-fn csv_facts_give_csv_results_and_doubtful_rows_a_warning() -> Result<()> {
+fn csv_facts_give_csv_results_and_doubtful_rows_an_error() -> Result<()> {
     let env = test_env()?;
     std::fs::write(
         env.path("p.olg"),
         "table t(Name: string, N: int);\n? r(Name, Twice: 2 * N) :- t(Name, N);\n",
     )?;
     std::fs::write(env.path("t.csv"), "Name;N\n=a,b;1\nTotal;1\n")?;
-    let ran = env.script("$BOOMFS olg run p.olg --facts t=t.csv --format csv --workers 2")?;
+    let command = "$BOOMFS olg run p.olg --facts t=t.csv --format csv --workers 2";
+    let ran = env.script(command)?;
     ensure!(
-        ran.stderr.contains("t.csv, row 3") && ran.stderr.contains("total"),
+        ran.code != Some(0) && ran.stderr.contains("t.csv, row 3: it looks like a total"),
         "{ran}"
     );
-    assert_eq!(ran.ok()?, "Name,Twice\n\"'=a,b\",2\nTotal,2\n");
+    std::fs::write(env.path("t.csv"), "Name;N\nTotal;1\n=a,b;5.2E+05\n")?;
+    assert_eq!(
+        env.script(command)?.ok()?,
+        "Name,Twice\n\"'=a,b\",1040000\nTotal,2\n"
+    );
     Ok(())
 }

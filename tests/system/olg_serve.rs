@@ -177,6 +177,37 @@ fn the_example_of_the_manual_works() -> Result<()> {
 }
 
 #[test]
+fn a_value_that_cannot_be_stored_fails_only_its_line() -> Result<()> {
+    let env = test_env()?;
+    let program = "table t(K: int, V: list) keys(K); event e(K: int, V: list); event wrap(K: int); event twice(K: int);
+        t(K, V) :- e(K, V); t(K, [V]) :- wrap(K), t(K, V); t(K, [V, V]) :- twice(K), t(K, V);";
+    let _ports = prepare(&env, program, None)?;
+    let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!([inner]));
+    let text = |kib: usize| json!(["x".repeat(kib << 10)]);
+    let mut node = Node::start(&env, "a")?;
+    node.give("e", json!([1, nested(64)]))?;
+    node.give("e", json!([2, text(7_800)]))?;
+    for (relation, values, cause) in [
+        ("e", json!([3, nested(70)]), "nested more than 64"),
+        ("wrap", json!([1]), "nested more than 64"),
+        ("e", json!([3, text(17_000)]), "the limit is"),
+        ("twice", json!([2]), "the limit is"),
+        ("e", json!([3, text(66_000)]), "64 MiB"),
+    ] {
+        let error = node
+            .give(relation, values)
+            .err()
+            .context(cause)?
+            .to_string();
+        ensure!(error.contains(cause), "{error}");
+    }
+    drop(node);
+    let rows = Node::start(&env, "a")?.dump("t")?;
+    ensure!(rows == [json!([1, nested(64)]), json!([2, text(7_800)])]);
+    Ok(())
+}
+
+#[test]
 fn a_sealed_word_count_survives_kills() -> Result<()> {
     let env = test_env()?;
     let _ports = prepare(&env, WORD_COUNT, Some("--producers a,b --close end.Batch"))?;

@@ -85,6 +85,7 @@ fn spreadsheet_csv_exports_are_parsed() {
         "\u{feff}Name,N,Ok\r\n\"a, \"\"b\"\"\", 1 ,TRUE\r\n\r\nc,2,FALSE\r\n,,\r\n",
         "ok;n;name\ntrue;1;\"a, \"\"b\"\"\"\nfalse;2;c\n",
         "Exported in May\n\nName,N,Ok\n\"a, \"\"b\"\"\",1,true\nc,2,false",
+        "\"a, \"\"b\"\"\",1.0,true\nc,0.2E+01,false",
         "sep=|\r\n\"a, \"\"b\"\"\"|1|true\r\nc|2|false\r\n",
         "N, Name, Ok\n1, \"a, \"\"b\"\"\", true\n2, c, false\n",
         "\"a, \"\"b\"\"\",1,true,\nc,2,false,\n",
@@ -105,6 +106,10 @@ fn spreadsheet_csv_exports_are_parsed() {
         ("Exported in May\na,1,true", "delete a title"),
         ("a,1,true\n\"b,2,true\nc,3,true", "row 2"),
         ("Name,N,Ok\na,1,true,more", "the header has 3"),
+        ("a,1,true\n Total,1,true", "row 2: it looks like a total"),
+        ("a,1.5,true", "must be of type int"),
+        ("a,1.000,true", "must be of type int"),
+        ("a,1E+19,true", "must be of type int"),
     ] {
         let error = load(csv).unwrap_err();
         assert!(error.contains(cause), "{error}");

@@ -33,6 +33,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// The node takes no input while this many runs wait for the disk.
 const MAX_WAITING_RUNS: usize = 4_096;
+/// With the rows before it, a row must fit into a record of a checkpoint, which has 16 MiB.
+const MAX_ROW_BYTES: usize = 15 << 20;
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// How long a node that stops waits for the reader of its stdout.
 const LAST_OUTPUT: Duration = Duration::from_secs(5);
@@ -161,6 +163,7 @@ impl Server {
             Request::Events(events) => self.run(events).map_err(|why| why.to_string()),
             Request::Dump(rel) => {
                 let (name, rows) = (&self.program.relation(rel).name, self.node.rows(rel)?);
+                rows.iter().try_for_each(Row::check_depth)?;
                 let printed = rows
                     .iter()
                     .map(|row| lines::row("relation", name, row))
@@ -291,6 +294,7 @@ async fn start(args: &Args) -> anyhow::Result<Server> {
     let program = Arc::new(own.program);
     let mut options = Options::new(members.address());
     options.observe = own.outputs;
+    options.max_row_bytes = Some(MAX_ROW_BYTES);
     let mut node = Node::new(Arc::clone(&program), options)?;
 
     let io = Io::real();

@@ -6,10 +6,11 @@ use overlog::ir::{Program, RelId, RelKind};
 use overlog::{Row, Value};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use std::io::BufRead;
+use std::io::{BufRead, Read};
 use tokio::sync::mpsc;
 
 const BUFFERED_LINES: usize = 256;
+const MAX_LINE_BYTES: usize = 64 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub enum Request {
@@ -36,11 +37,25 @@ struct Event {
     values: Vec<Json>,
 }
 
+/// The next line, of which at most one byte beyond the limit is kept.
+fn read_line(input: &mut impl BufRead) -> Option<Vec<u8>> {
+    let mut line = Vec::new();
+    let length = input
+        .take(MAX_LINE_BYTES as u64 + 1)
+        .read_until(b'\n', &mut line)
+        .ok()?;
+    if line.pop_if(|last| *last == b'\n').is_none() && length > MAX_LINE_BYTES {
+        input.skip_until(b'\n').ok()?;
+    }
+    (length > 0).then_some(line)
+}
+
 /// The lines that are not blank, with their numbers.
 pub fn read_stdin() -> anyhow::Result<mpsc::Receiver<(u64, Vec<u8>)>> {
     let (sender, receiver) = mpsc::channel(BUFFERED_LINES);
     let read = move || {
-        let lines = (1..).zip(std::io::stdin().lock().split(b'\n').map_while(Result::ok));
+        let mut stdin = std::io::stdin().lock();
+        let lines = (1..).zip(std::iter::from_fn(|| read_line(&mut stdin)));
         let mut lines = lines.filter(|(_, line)| !line.trim_ascii().is_empty());
         // A failure means that the node has stopped.
         let _ = lines.try_for_each(|line| sender.blocking_send(line));
@@ -84,7 +99,10 @@ fn event(program: &Program, me: &Value, event: &Event) -> Result<(RelId, Row), S
         Some(node) if node != me => Err(format!(
             "this {name} is located at {node}; give it to that node instead of {me}"
         )),
-        _ => Ok((rel, Row::new(&values))),
+        _ => {
+            let row = Row::new(&values);
+            row.check_depth().map(|()| (rel, row))
+        }
     }
 }
 
@@ -94,6 +112,10 @@ pub fn parse(
     me: &Value,
     line: &[u8],
 ) -> (Option<Json>, Result<Request, String>) {
+    if line.len() > MAX_LINE_BYTES {
+        let why = format!("the line exceeds the limit of {} MiB", MAX_LINE_BYTES >> 20);
+        return (None, Err(why));
+    }
     let mut json: Json =
         match serde_json::from_slice(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)) {
             Ok(json) => json,
