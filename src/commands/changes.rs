@@ -1,5 +1,6 @@
 //! `boomfs changes`: configures the change log.
 
+mod consumer;
 mod print;
 
 use crate::admin::partitions;

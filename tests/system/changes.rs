@@ -96,6 +96,57 @@ fn the_log_names_the_user_and_the_paths_of_each_change() -> Result<()> {
 }
 
 #[test]
+fn a_path_has_the_records_of_the_directories_above_it() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let script = "mkdir -p site/data next/data sit; boomfs changes enable; chmod 700 site; touch site/database
+        mv sit sat; mv site old; mv next site; boomfs fs rm -r --background /site; boomfs fs clone /old /site";
+    up.sh(script)?;
+    assert_eq!(
+        fields(
+            &up.sh("boomfs changes --json --path /site/data")?,
+            &["action", "path"]
+        )?,
+        [
+            "rename /site",
+            "rename /next",
+            "delete /site",
+            "attach /site"
+        ]
+    );
+    up.stop()
+}
+
+#[test]
+fn a_cursor_passes_only_the_records_that_were_taken() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    up.sh("boomfs changes enable; mkdir $(seq 50)")?;
+    let changes = "boomfs changes --json --cursor-file ../cursor";
+    // This consumer waits for the records, and exits without them.
+    let idle = "python3 -c 'import select; select.select([0], [], [])'";
+    up.sh(&format!("{changes} | {idle}; {changes} --follow | {idle}"))?;
+    ensure!(
+        refusal(&up, &format!("{changes} --exec 'cat >/dev/null; exit 3'"))?
+            .contains("--exec failed")
+    );
+    assert_eq!(
+        up.sh(&format!(
+            "{changes} --exec 'wc -l'; {changes} --exec 'wc -l'"
+        ))?,
+        "50\n"
+    );
+    assert_eq!(
+        up.sh(&format!("mkdir a b; {changes} | wc -l; {changes} | wc -l"))?,
+        "2\n0\n"
+    );
+    ensure!(refusal(&up, "boomfs changes --cursor-file /dev/zero")?.contains("limit of 1 MiB"));
+    up.stop()
+}
+
+#[test]
 fn the_examples_of_the_manual_run() -> Result<()> {
     require_fuse!();
     let env = test_env()?;
@@ -238,5 +289,6 @@ fn a_subscription_reports_what_changed_while_it_was_disconnected() -> Result<()>
     })?;
     assert_eq!(reported, ["added /new", "removed /old", "start", "start"]);
     assert_eq!(paths.stderr(), [""; 0]);
+    assert_eq!(events.wait(MINUTE)?.code(), Some(1));
     Ok(())
 }

@@ -23,7 +23,7 @@ pub use answer::{Answer, DelegatedPage, Failure, Reclaimed};
 pub use block::{BlockPosition, CHUNK, LocatedBlock, NodeAddr, ReplicaInfo, chunk_checksum};
 pub use block_token::{BLOCK_TOKEN_EXPIRED, BlockToken, BlockTokenKeys};
 pub use caller::{AllowedUsers, Caller, Limits};
-pub use changes::{ChangeFilter, ChangePage, ChangePosition, ChangeRecord};
+pub use changes::{ChangeFilter, ChangePage, ChangePosition, ChangeRecord, change_affects};
 pub use command::{CLONE_STEP, MAX_CLONED_BLOCKS, MAX_EXPECTED_NAMES, Op};
 pub use datanode::{
     FileRange, FromDataNode, MAX_PACKET_RANGES, MAX_READ, MAX_STORED, MAX_SYNCED, NewBlock,

@@ -4,7 +4,9 @@ use super::chunk::{Chunk, rows};
 use super::store::{ChangeStore, Place, Settings};
 use crate::codec::decode::from_fields;
 use crate::codec::errno::{self, failure};
-use boomfs_wire::{ChangeFilter, ChangePage, ChangePosition, ChangeRecord, Failure, Ino, Kind};
+use boomfs_wire::{
+    ChangeFilter, ChangePage, ChangePosition, ChangeRecord, Failure, Ino, Kind, change_affects,
+};
 use overlog::packed;
 
 /// Bytes of rows in one page, or a single larger row.
@@ -47,13 +49,16 @@ fn resolve(
 
 fn is_selected(row: &[u8], filter: &ChangeFilter) -> bool {
     let int = |at| packed::unpack_int(packed::column(row, at)).unwrap_or_default();
-    let has_prefix = |at| {
-        let path = packed::unpack_bytes(packed::column(row, at));
-        path.is_some_and(|path| path.starts_with(&filter.prefix))
+    let text = |at| packed::unpack_bytes(packed::column(row, at)).unwrap_or_default();
+    let has_prefix = || {
+        let (path, new_path, prefix) = (text(3), text(4), &filter.prefix);
+        path.starts_with(prefix)
+            || new_path.starts_with(prefix)
+            || change_affects(&text(2), [&path, &new_path], prefix)
     };
     int(1) >= filter.from_ns
         && filter.ino.is_none_or(|ino| int(6).cast_unsigned() == ino)
-        && (filter.prefix.is_empty() || has_prefix(3) || has_prefix(4))
+        && (filter.prefix.is_empty() || has_prefix())
 }
 
 fn decode(

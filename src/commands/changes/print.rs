@@ -1,25 +1,24 @@
 //! `boomfs changes` without a subcommand: prints the change log.
 
+use super::consumer::Consumer;
 use crate::errors::usage;
 use crate::log::note;
 use crate::options::{ClusterOptions, RemotePath};
 use crate::{connection, output};
 use anyhow::{Context, anyhow};
 use boomfs_client::{
-    ChangeCursor, ChangeFilter, ChangeReader, ChangeRecord, ChangeStart, Client, Error, Io, errno,
+    ChangeFilter, ChangeReader, ChangeRecord, ChangeStart, Client, Error, Io, errno,
 };
 use boomfs_query::history::{kind_name, user_names};
+use boomfs_wire::change_affects;
 use boomfs_wire::text::escape;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Bytes per write to stdout.
-const BATCH_BYTES: usize = 64 << 10;
-/// How often the cursor file is written at most, except at the end.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args, Debug)]
 #[group(id = "print")]
@@ -27,13 +26,18 @@ pub struct Args {
     /// Start after this cursor, or at `now` [default: at the oldest change]
     #[arg(long, value_name = "CURSOR", value_parser = start)]
     since: Option<ChangeStart>,
-    /// Start after the cursor in this file if it exists, and store the cursor there after printing
+    /// Start after the cursor in this file if it exists, and store there the cursor after the changes that the
+    /// next program has taken
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
+    /// Pass each batch of changes to this shell command on its stdin, and advance the cursor only if that succeeds
+    #[arg(long, value_name = "COMMAND")]
+    exec: Option<String>,
     /// Wait for further changes
     #[arg(long, short)]
     follow: bool,
-    /// Print only the changes of this path in the cluster and of everything below it
+    /// Print only the changes of this path in the cluster, of everything below it, and the moves and deletions of the
+    /// directories above it
     #[arg(long, value_name = "PATH")]
     path: Option<RemotePath>,
     /// Print one JSON object per change, each with the cursor after it
@@ -100,16 +104,13 @@ struct Printer<'a> {
     /// The selected path without a final slash.
     top: Vec<u8>,
     pending: String,
-    saved: Option<(ChangeCursor, Instant)>,
+    consumer: Consumer<'a>,
 }
 
 impl Printer<'_> {
     fn add(&mut self, record: &ChangeRecord, reader: &ChangeReader) -> anyhow::Result<()> {
-        let is_selected = |path: &[u8]| {
-            let rest = path.strip_prefix(self.top.as_slice());
-            rest.is_some_and(|rest| rest.first().is_none_or(|next| *next == b'/'))
-        };
-        if !self.top.is_empty() && !is_selected(&record.path) && !is_selected(&record.new_path) {
+        let paths = [record.path.as_slice(), &record.new_path];
+        if !self.top.is_empty() && !change_affects(record.action.as_bytes(), paths, &self.top) {
             return Ok(());
         }
         let user = self.users.get(&record.uid).cloned();
@@ -141,27 +142,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Prints the pending lines, and then stores the cursor after them. Returns whether stdout still has a reader.
-    async fn flush(&mut self, reader: &ChangeReader, is_last: bool) -> anyhow::Result<bool> {
-        if !output::to_reader(std::mem::take(&mut self.pending).as_bytes())? {
-            return Ok(false);
-        }
-        let cursor = reader.cursor();
-        let is_due = |(old, at): &(ChangeCursor, Instant)| {
-            *old != cursor && (is_last || at.elapsed() >= SAVE_INTERVAL)
-        };
-        if let Some(file) = &self.args.cursor_file
-            && self.saved.as_ref().is_none_or(is_due)
-        {
-            let text = format!("{cursor}\n");
-            let written = Io::real().write_atomic(file, text.as_bytes()).await;
-            written.with_context(|| format!("cannot write the cursor file {}", file.display()))?;
-            self.saved = Some((cursor, Instant::now()));
-        }
-        Ok(true)
-    }
-
-    /// Prints the changes that the reader has found. Returns as [`Printer::flush`] does.
+    /// Delivers the changes that the reader has found. Returns whether stdout still has a reader.
     async fn drain(&mut self, reader: &mut ChangeReader) -> anyhow::Result<bool> {
         for number in reader.take_removed_partitions() {
             note!(
@@ -172,12 +153,12 @@ impl Printer<'_> {
             let next = reader.next().await;
             if let Ok(Some(record)) = &next {
                 self.add(record, reader)?;
-                if self.pending.len() < BATCH_BYTES {
+                if self.pending.len() < self.consumer.batch_bytes() {
                     continue;
                 }
             }
-            let is_last = next.is_err() || !self.args.follow && matches!(next, Ok(None));
-            let has_reader = self.flush(reader, is_last).await?;
+            let lines = std::mem::take(&mut self.pending);
+            let has_reader = self.consumer.deliver(lines, reader.cursor()).await?;
             if next?.is_none() || !has_reader {
                 return Ok(has_reader);
             }
@@ -198,18 +179,28 @@ async fn print(client: &Client, args: &Args, start: &ChangeStart) -> anyhow::Res
         users: user_names(client).await?,
         top,
         pending: String::new(),
-        saved: None,
+        consumer: Consumer::new(args.exec.as_deref(), args.cursor_file.as_deref()),
     };
-    if !args.follow {
-        if printer.drain(&mut reader).await? && !args.json && args.cursor_file.is_none() {
-            note!("cursor: {}", reader.cursor());
-        }
-        return Ok(());
+    if *start != ChangeStart::Oldest {
+        // Otherwise `now` would be another time after a consumer has failed on the first batch.
+        printer
+            .consumer
+            .deliver(String::new(), reader.cursor())
+            .await?;
     }
-    tokio::select! {
-        outcome = follow(&mut printer, &mut reader) => outcome,
-        () = output::reader_gone() => Ok(()),
-    }
+    let outcome = match args.follow {
+        true => tokio::select! {
+            outcome = follow(&mut printer, &mut reader) => outcome,
+            () = output::reader_gone() => Ok(()),
+        },
+        false => printer.drain(&mut reader).await.map(|has_reader| {
+            if has_reader && !args.json && args.cursor_file.is_none() {
+                note!("cursor: {}", reader.cursor());
+            }
+        }),
+    };
+    let finished = printer.consumer.finish().await;
+    outcome.and(finished)
 }
 
 async fn follow(printer: &mut Printer<'_>, reader: &mut ChangeReader) -> anyhow::Result<()> {
@@ -233,7 +224,7 @@ async fn follow(printer: &mut Printer<'_>, reader: &mut ChangeReader) -> anyhow:
                     "boomfs: warning: {}; still trying",
                     crate::errors::line(&error)
                 );
-                Io::real().sleep(SAVE_INTERVAL).await;
+                Io::real().sleep(RETRY_PAUSE).await;
             }
             outcome => outcome?,
         }

@@ -18,12 +18,25 @@ pub struct ChangePosition {
 /// Selects records. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeFilter {
-    /// Only those with a path or a new path that starts with these bytes.
+    /// Only those with a path or a new path that starts with these bytes, and those that move, delete or attach a
+    /// directory above such paths.
     pub prefix: Vec<u8>,
     /// Only those of this inode.
     pub ino: Option<u64>,
     /// Only those from this time on, in ns since 1970.
     pub from_ns: i64,
+}
+
+/// Whether a change with this action, path and new path concerns `top` or something below it. A directory that appears
+/// or disappears takes its tree along.
+pub fn change_affects(action: &[u8], paths: [&[u8]; 2], top: &[u8]) -> bool {
+    let is_within = |path: &[u8], dir: &[u8]| {
+        let rest = path.strip_prefix(dir.strip_suffix(b"/").unwrap_or(dir));
+        matches!(rest, Some([] | [b'/', ..]))
+    };
+    let takes_tree = matches!(action, b"rename" | b"exchange" | b"delete" | b"attach");
+    let mut paths = paths.into_iter().filter(|path| !path.is_empty());
+    paths.any(|path| is_within(path, top) || takes_tree && is_within(top, path))
 }
 
 /// A change to one path.
