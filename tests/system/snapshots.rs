@@ -412,3 +412,14 @@ fn a_restore_can_be_previewed_and_undone_and_snapshots_have_mapped_pages() -> Re
     );
     up.stop()
 }
+
+#[test]
+fn the_diff_of_a_deep_tree_fits_the_default_budget() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    let up = Up::start(&env, &["--datanodes", "1"])?;
+    let script = "boomfs fs mkdir -p /p$(printf '/d%.0s' $(seq 1000)); boomfs snapshot create /p s >/dev/null
+        boomfs fs rm -r /p/d; boomfs snapshot diff /p s | grep -c ^deleted";
+    assert_eq!(up.sh(script)?, "1000\n");
+    up.stop()
+}
