@@ -92,3 +92,24 @@ fn namenode_recovers_without_a_corrupt_checkpoint() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn recover_does_not_skip_a_checkpoint_that_it_may_not_read() -> Result<()> {
+    require_fuse!();
+    let env = test_env()?;
+    env.script("$BOOMFS namenode format --data nn")?.ok()?;
+    env.start(&["namenode", "--data", "nn", "--listen", "127.0.0.1:0"])
+        .and_then(|mut namenode| {
+            namenode.ready(MINUTE)?;
+            namenode.stop(MINUTE)
+        })?;
+    // Without these capabilities, root is subject to the mode.
+    let ran = env.script(
+        "chmod 0 nn/checkpoints/*; setpriv --bounding-set -dac_override,-dac_read_search $BOOMFS recover --data nn",
+    )?;
+    anyhow::ensure!(
+        ran.code == Some(1) && ran.stderr.contains("Permission denied"),
+        "{ran}"
+    );
+    Ok(())
+}
