@@ -151,7 +151,9 @@ class Cluster:
         ]
         with running(self.build / "boomfs", "up", *options) as out:
             link = next(line for line in out if line.startswith("console:"))
-            self.console = urlsplit(link.split()[1])
+            token = (self.data / "namenode/http/console.token").read_text().strip()
+            url = urlsplit(link.split()[1])
+            self.console = url._replace(fragment=f"token={token}")
             yield
 
     def run(self, *args: str) -> None:

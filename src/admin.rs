@@ -12,6 +12,7 @@ pub mod snapshots;
 pub mod state;
 pub mod storage;
 pub mod trash_hints;
+pub mod views;
 
 use crate::host::users;
 use boomfs_client::{Account, Answer, Caller, Client, Op, ReadOp};

@@ -12,7 +12,8 @@ const OTHERS: u16 = 0x20;
 /// `ACL_UNDEFINED_ID`, for entries without a named user or group.
 const NOBODY: u32 = u32::MAX;
 
-pub(crate) fn encode(acl: &Acl) -> Vec<u8> {
+/// The value of `system.posix_acl_access` or `system.posix_acl_default`.
+pub fn encode(acl: &Acl) -> Vec<u8> {
     let mut out = VERSION.to_le_bytes().to_vec();
     let mut entry = |tag: u16, bits: u32, id: u32| {
         let bits = u16::try_from(bits & 7).unwrap_or_default();
@@ -37,7 +38,7 @@ pub(crate) fn encode(acl: &Acl) -> Vec<u8> {
 }
 
 /// Returns `None` for an invalid encoding, and `Some(None)` for an empty list, which removes the ACL.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Option<Acl>> {
+pub fn decode(bytes: &[u8]) -> Option<Option<Acl>> {
     let (version, entries) = bytes.split_first_chunk::<4>()?;
     if u32::from_le_bytes(*version) != VERSION || !entries.len().is_multiple_of(8) {
         return None;

@@ -72,6 +72,7 @@ mod watchdog;
 
 #[doc(hidden)]
 pub use self::{
+    acl::{decode as decode_acl, encode as encode_acl},
     connection::{Connection, Terms},
     counters::{Call, Monitor, RequestStats, RequestStats as Served},
     culprit::current_request,
@@ -81,7 +82,7 @@ pub use self::{
     mount::{Mount, Prepared},
     name_log::new_name_log,
     options::Options,
-    preflight::check as check_mountpoint,
+    preflight::{check as check_mountpoint, mount_points},
     stats::{Stats, stats},
     takeover::{Inheritance, Slot, check_terms},
     unmount::{identify, remount, remount_flags, unmount, unmount_force, unmount_lazy},

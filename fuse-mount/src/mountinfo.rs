@@ -25,6 +25,14 @@ pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     Ok(topmost(&text, path))
 }
 
+pub(crate) fn all() -> io::Result<Vec<MountEntry>> {
+    let text = std::fs::read("/proc/self/mountinfo")?;
+    Ok(text
+        .split(|byte| *byte == b'\n')
+        .filter_map(parse_line)
+        .collect())
+}
+
 /// The options of the topmost mount at this canonical path, followed by those of its superblock.
 pub(crate) fn options_at(path: &Path) -> io::Result<String> {
     let text = std::fs::read("/proc/self/mountinfo")?;

@@ -17,6 +17,16 @@ pub(crate) const FSTYPE: &str = "fuse.boomfs";
 /// The type of a mount on a loop device (see `syncfs`).
 pub(crate) const BLOCK_FSTYPE: &str = "fuseblk.boomfs";
 
+/// The places where boomfs is mounted on this machine.
+///
+/// # Errors
+/// `/proc` cannot be read.
+pub fn mount_points() -> io::Result<Vec<PathBuf>> {
+    let mounts = mountinfo::all()?.into_iter();
+    let own = mounts.filter(|mount| [FSTYPE, BLOCK_FSTYPE].contains(&mount.fstype.as_str()));
+    Ok(own.map(|mount| mount.mountpoint).collect())
+}
+
 /// Validates a mount point and returns its canonical path. A stale FUSE mount stays there until it is replaced.
 ///
 /// # Errors

@@ -1,6 +1,7 @@
 //! The front end for queries: checks a text against the running program, the catalog and the query functions.
 
 mod accounts;
+mod checks;
 mod descriptions;
 mod directories;
 mod functions;
@@ -13,6 +14,7 @@ mod past;
 mod past_shortcuts;
 mod paths;
 mod regexes;
+mod snapshot_names;
 mod trashed_files;
 
 use overlog::ast::Item;
@@ -24,13 +26,18 @@ use overlog::plan::graph::reads_through;
 use overlog::{Function, Host, Prepared, Row, Selection, Value, prepare_query};
 use std::sync::Arc;
 
-pub(crate) use trashed_files::warning as trash_warning;
+pub(crate) use trashed_files::refuse_totals_with_trash;
 #[doc(hidden)]
 pub use {
     accounts::Accounts,
+    checks::{Check, LOCAL_MOUNT},
     directories::read_current_attributes,
-    lint::{warnings, warnings_with},
+    lint::{refuse_fixed_time, refuse_mistakes},
 };
+
+/// Starts the warning of a query that has not waited for all mounts. `boomfs_query` makes that an error.
+#[doc(hidden)]
+pub const LATE_FLUSH: &str = "the result may lack the latest changes by";
 
 /// The rows of a relation.
 pub type Rows = Vec<Vec<Value>>;
@@ -199,6 +206,7 @@ pub fn prepare(
         (views.iter()).any(|view| view.as_bytes().starts_with(key.as_bytes()))
     };
     let mut prepared = without_changes(compile(&running, text, &functions, &[], &is_view)?)?;
+    refuse_mistakes(&prepared, &functions)?;
     let program = &prepared.program;
     let catalog = Catalog {
         program: &running,

@@ -87,11 +87,11 @@ impl Definitions {
         })
     }
 
-    /// Checks a new program for a view. Returns its warnings.
+    /// Checks a new program for a view.
     ///
     /// # Errors
     /// Diagnostics, or why an observer cannot maintain the view.
-    pub fn check(&self, name: &str, text: &str, now_ns: i64) -> Result<Vec<String>, String> {
+    pub fn check(&self, name: &str, text: &str) -> Result<(), String> {
         // A view of an earlier release may have such a name, and hides the relation.
         if library::names().any(|own| own == name) && !self.views.contains_key(name) {
             return Err(built_in(name));
@@ -104,19 +104,14 @@ impl Definitions {
         };
         changed.views.insert(name.to_owned(), definition);
         let catalog = changed.compile();
-        let compiled = catalog
-            .0
-            .get(name)
-            .map(|entry| entry.compiled.clone())
-            .transpose()?;
+        let entry = catalog.0.get(name);
+        entry.map(|entry| entry.compiled.clone()).transpose()?;
         if let Some(other) = self.broken_by(&catalog, name).first() {
             return Err(format!(
                 "the view {other} reads {name}, and does not work with the new program; drop it first"
             ));
         }
-        Ok(compiled
-            .map(|compiled| compiled.source.warnings(now_ns))
-            .unwrap_or_default())
+        Ok(())
     }
 
     /// The program of a view, and the name and type of each column. `None` if there is no such view.
@@ -198,7 +193,7 @@ impl Definitions {
         let compile = |text: String| {
             let mut source = catalog.source(text, &self.accounts);
             source.views.remove(name);
-            source.compile()
+            source.compile_new()
         };
         let is_undefined = |why: &String| why.contains(&format!("unknown relation {name}\n"));
         let compiled = match with_query(name, text).map(compile) {

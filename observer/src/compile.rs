@@ -87,13 +87,17 @@ pub fn is_free(name: &str) -> bool {
 }
 
 impl Source {
-    fn check(&self, now_ns: Option<i64>) -> Result<Prepared, String> {
+    fn functions(&self, now_ns: Option<i64>) -> Vec<Function> {
         let [users, groups] = self
             .accounts
             .each_ref()
             .map(|rows| rows.iter().map(Row::values).collect());
         let mut functions = queries::functions(now_ns.unwrap_or(0), &Accounts { users, groups });
         functions.retain(|function| now_ns.is_some() || function.name != NOW);
+        functions
+    }
+
+    fn check(&self, now_ns: Option<i64>) -> Result<Prepared, String> {
         let declare = |(name, columns): (&String, &Vec<Column>)| {
             let columns =
                 Vec::from_iter(columns.iter().map(|(column, ty)| format!("{column}: {ty}")));
@@ -109,20 +113,25 @@ impl Source {
         queries::check(
             running,
             &self.text,
-            &functions,
+            &self.functions(now_ns),
             &[("views", &views), RELATIONS],
         )
     }
 
-    /// The warnings about the text, such as a size that is compared with a time.
-    pub fn warnings(&self, now_ns: i64) -> Vec<String> {
-        self.check(Some(now_ns))
-            .map(|query| queries::warnings(&query))
-            .unwrap_or_default()
+    /// Like [`Source::compile`], for a text that no observer has accepted yet. It refuses mistakes such as a size that
+    /// is compared with a time.
+    pub fn compile_new(self) -> Result<Compiled, String> {
+        let query = self.check(self.now_ns)?;
+        queries::refuse_mistakes(&query, &self.functions(self.now_ns))?;
+        self.plan(query)
     }
 
-    pub fn compile(mut self) -> Result<Compiled, String> {
-        let mut query = self.check(self.now_ns)?;
+    pub fn compile(self) -> Result<Compiled, String> {
+        let query = self.check(self.now_ns)?;
+        self.plan(query)
+    }
+
+    fn plan(mut self, mut query: Prepared) -> Result<Compiled, String> {
         let types = column_types(&query.program, &query.rule);
         if !Accounts::are_read_by(&query) {
             self.accounts = Default::default();

@@ -7,6 +7,7 @@ use crate::inputs::Inputs;
 use crate::outbox::Outbox;
 use crate::workers::{Command, Reports};
 use boomfs_client::{Client, errno};
+use boomfs_namenode::queries::Check;
 use boomfs_wire::{Failure, ViewReport};
 use overlog::continuous::{Options, Report, Stop};
 use std::collections::{BTreeMap, BTreeSet};
@@ -425,13 +426,8 @@ impl Coordinator {
             outbox.fail(errno::failure(errno::EIO, why));
             return false;
         }
-        let mut warn = |topic: String, warning: String| {
-            if open.warned.insert(topic) {
-                outbox.warn(warning);
-            }
-        };
-        if let Some(trouble) = trouble {
-            warn(trouble.clone(), trouble);
+        if let Some(trouble) = trouble.filter(|trouble| open.warned.insert(trouble.clone())) {
+            outbox.warn(trouble);
         }
         if open.dataflow.is_none() && is_ready {
             open.dataflow = Some(self.install(
@@ -453,12 +449,13 @@ impl Coordinator {
             outbox.fail(errno::failure(errno::EINVAL, error));
             return false;
         }
-        let inherited = query
-            .views
-            .keys()
-            .filter_map(|name| Some((name.clone(), self.view_warning(name)?)));
-        for (topic, cause) in dataflow.warnings().into_iter().chain(inherited) {
-            warn(topic, format!("the result may be wrong, because {cause}"));
+        let inherited = || query.views.keys().find_map(|name| self.missing_rows(name));
+        if let Some(cause) = dataflow.failed_expression().or_else(inherited) {
+            let problem = format!("the result may be wrong, because {cause}");
+            if let Err(why) = Check::Expression.refuse(&query.compiled.source.text, &problem) {
+                outbox.fail(errno::failure(errno::EINVAL, why));
+                return false;
+            }
         }
         let changes = dataflow.take_changes(time);
         if !std::mem::replace(&mut open.has_result, true) || !changes.is_empty() {
@@ -468,11 +465,13 @@ impl Coordinator {
     }
 
     /// Why a view or one that it reads lacks rows.
-    fn view_warning(&self, name: &str) -> Option<String> {
+    fn missing_rows(&self, name: &str) -> Option<String> {
         let view = self.views.get(name)?;
-        let own = view.dataflow.as_ref()?.warnings().into_iter().next();
-        let own = own.map(|(_, cause)| format!("in the view {name}, {cause}"));
-        own.or_else(|| view.inputs().find_map(|input| self.view_warning(input)))
+        let own = view.dataflow.as_ref()?.failed_expression();
+        let own = own.map(|cause| format!("in the view {name}, {cause}"));
+        let cause = own.or_else(|| view.inputs().find_map(|input| self.missing_rows(input)))?;
+        let text = &view.entry.compiled.as_ref().ok()?.source.text;
+        (!Check::Expression.is_allowed_by(text)).then_some(cause)
     }
 
     fn status(&self) -> Vec<ViewReport> {
@@ -481,7 +480,7 @@ impl Coordinator {
                 (Some(why), ..) => ("failed", why.clone()),
                 (None, None, trouble) => ("loading", trouble.unwrap_or_default()),
                 (None, Some(_), Some(trouble)) => ("stale", trouble),
-                (None, Some(_), None) => ("current", self.view_warning(name).unwrap_or_default()),
+                (None, Some(_), None) => ("current", self.missing_rows(name).unwrap_or_default()),
             };
             message.truncate(message.floor_char_boundary(MAX_MESSAGE));
             ViewReport {

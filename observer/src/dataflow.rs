@@ -85,19 +85,15 @@ impl Dataflow {
             .map(|(_, message)| message.to_owned())
     }
 
-    /// For each rule that leaves out rows, its name and a description.
-    pub fn warnings(&self) -> Vec<(String, String)> {
-        let describe = |(rule, error): (&str, &str)| {
-            let place = if rule.starts_with('$') {
-                String::new()
-            } else {
-                format!(" in {rule}")
-            };
-            (
-                rule.to_owned(),
-                format!("rows for which an expression{place} failed were left out: {error}"),
-            )
+    /// Why it lacks rows.
+    pub fn failed_expression(&self) -> Option<String> {
+        let (rule, error) = self.errors().into_iter().next()?;
+        let place = match rule.starts_with('$') {
+            true => String::new(),
+            false => format!(" in {rule}"),
         };
-        self.errors().into_iter().map(describe).collect()
+        Some(format!(
+            "an expression{place} failed for some rows: {error}"
+        ))
     }
 }

@@ -174,13 +174,10 @@ async fn answer(
         context.io.now_ns(),
     );
     source.now_ns = (request.mode == QueryMode::Rows).then_some(now_ns);
-    let (warnings, compiled) = plan(move || (source.warnings(now_ns), source.compile())).await?;
+    let compiled = plan(move || source.compile_new()).await?;
     let compiled = Arc::new(compiled.map_err(|why| invalid(catalog.explain(why)))?);
     let selection =
         queries::selection(&compiled.columns, &request.order, request.limit).map_err(invalid)?;
-    warnings
-        .into_iter()
-        .for_each(|warning| outbox.warn(warning));
     _ = coordinator.requests.send(Request::Query(Query {
         views: catalog.keys(&compiled),
         compiled: Arc::clone(&compiled),

@@ -81,11 +81,11 @@ codes! {
     EVENT_CYCLE = "OLG0602", "events are recursive through negation or aggregation";
     NOT_MONOTONE = "OLG0603", "non-monotone recursion through a lattice column";
     QUERY = "OLG0701", "statement not allowed in a query, or SQL syntax";
+    WRONG_RESULT = "OLG0702", "query would give a wrong result";
     ENDLESS = "OLG0901", "warning: recursion may not terminate";
     VOLATILE_PROMISE = "OLG0902", "warning: message reports state that a restart loses";
     NEVER_READ = "OLG0903", "warning: table is never read";
     LEADING_ZERO = "OLG0904", "warning: decimal number with a leading zero";
-    DOUBTFUL_VALUE = "OLG0905", "warning: value has the wrong unit or form for its use";
 }
 
 /// Whether compilation fails.

@@ -1,7 +1,7 @@
 //! Answers one query that spans partitions or reads the change log, in each of its modes.
 
 use crate::errors::{blame, invalid};
-use crate::exchange::{Exchange, LIMITS};
+use crate::exchange::{Exchange, LIMITS, allowances};
 use crate::history::History;
 use crate::names::{self, ask, read};
 use crate::placement::{self, Placement};
@@ -11,7 +11,7 @@ use boomfs_client::{
     Client, Error, QueryMode, QueryPage, QueryRequest, QueryStream, WarningHandler,
 };
 use boomfs_namenode::codec::json;
-use boomfs_namenode::queries::{self, Accounts, library};
+use boomfs_namenode::queries::{self, Accounts, Check, library};
 use overlog::ir::{RelKind, Rule, TableClass};
 use overlog::provenance::{self, Evaluator, Step};
 use overlog::{Page, Prepared, Row, Selection, Status, Stream, Value};
@@ -77,8 +77,9 @@ async fn answer(
         )));
     }
     if (reads_tree || reads_changes) && of_partition.is_none() {
-        let warnings = queries::warnings_with(&query, request.mode.is_subscription());
-        warnings.into_iter().for_each(&*warn);
+        if request.mode.is_subscription() {
+            queries::refuse_fixed_time(&query).map_err(invalid)?;
+        }
         let mut coordinator = Coordinator {
             client,
             query,
@@ -94,10 +95,13 @@ async fn answer(
     if let Some(relation) =
         of_partition.filter(|_| reads_tree && !inputs.iter().any(|input| input.is_event()))
     {
-        warn(format!(
-            "{} describes a single partition, so the query ran in each partition on its own; joins and totals do not span them",
+        let problem = format!(
+            "{} describes a single partition, so joins and totals would not span the partitions; pass --per-partition or --partition PATH",
             relation.name
-        ));
+        );
+        Check::Partition
+            .refuse(&request.text, &problem)
+            .map_err(invalid)?;
     }
     let mut stream = of_partition
         .map_or(&root, |_| client)
@@ -118,7 +122,10 @@ async fn check(root: &Client, text: &str) -> Result<Prepared, Error> {
     };
     let functions = queries::functions(boomfs_io::Io::real().now_ns(), &accounts);
     let rules = names::rules().map_err(invalid)?;
-    queries::check_for_client(rules, text, &functions, &[placement::TOTALS]).map_err(invalid)
+    let query = queries::check_for_client(rules, text, &functions, &[placement::TOTALS]);
+    let query = query.map_err(invalid)?;
+    queries::refuse_mistakes(&query, &functions).map_err(invalid)?;
+    Ok(query)
 }
 
 struct Coordinator<'a> {
@@ -238,7 +245,11 @@ impl Coordinator<'_> {
                 .node
                 .advance(stream, SLICE_STEPS)
                 .map_err(invalid)?;
-            stream.take_warnings().into_iter().for_each(&*self.warn);
+            for problem in stream.take_warnings() {
+                Check::Expression
+                    .refuse(&self.request.text, &problem)
+                    .map_err(invalid)?;
+            }
             exchange.node.reclaim(SLICE_STEPS);
             let is_last = page.status != Status::Working;
             if self.request.mode.is_subscription() {
@@ -299,6 +310,7 @@ impl Coordinator<'_> {
                 lines.extend(text.lines().map(indent));
             }
             lines.push(format!("In partition {name}:"));
+            let text = allowances(&self.request) + &text;
             let mut stream = ask(client, &text, QueryMode::Explain).await?;
             while let Some(page) = stream.next().await.map_err(|error| blame(name, error))? {
                 let plan = page

@@ -4,6 +4,7 @@ use crate::errors::{blame, invalid};
 use crate::history::History;
 use crate::plan::Plan;
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, WarningHandler, errno};
+use boomfs_namenode::queries::Check;
 use overlog::{Limits, Node, Options, RelId, Row, Selection, Time, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,6 +44,25 @@ pub struct Exchange {
     _readers: JoinSet<()>,
 }
 
+/// The facts that precede the fragments of a request. The client has checked the user's text, and generated text has
+/// lost its units, so the partitions make only the checks that need their data.
+pub fn allowances(request: &QueryRequest) -> String {
+    let has_result = matches!(
+        request.mode,
+        QueryMode::Rows | QueryMode::Watch | QueryMode::Changes
+    );
+    let is_made = |check: &Check| {
+        matches!(check, Check::Trash | Check::Expression)
+            && has_result
+            && !check.is_allowed_by(&request.text)
+    };
+    Check::ALL
+        .into_iter()
+        .filter(|check| !is_made(check))
+        .map(Check::fact)
+        .collect()
+}
+
 impl Exchange {
     /// Starts the fragments. `request` has the options of the whole query.
     pub fn start(
@@ -74,7 +94,7 @@ impl Exchange {
                 break;
             };
             let request = QueryRequest {
-                text,
+                text: allowances(request) + &text,
                 mode: if is_subscription {
                     QueryMode::Watch
                 } else {
@@ -88,7 +108,7 @@ impl Exchange {
             readers.spawn(boomfs_io::boxed(async move {
                 let read = async {
                     let mut stream = client.open_query(request).await?;
-                    // Diagnostics would point into generated text. The client has checked the user's.
+                    // NameNodes of the previous release ignore the allowances, and warn of generated text.
                     let is_diagnostic = |warning: &str| warning.starts_with("warning[");
                     stream.on_warning(Arc::new(move |warning| {
                         if !is_diagnostic(&warning) {

@@ -119,13 +119,22 @@ fn filter_of(program: &Program, rule: &Rule, atom: &Atom) -> ChangeFilter {
             }
             Term::Test(Expr::Call(id, args)) => {
                 let function = program.functions.get(id.0 as usize);
-                if let [Expr::Var(var), prefix] = args.as_slice()
-                    && function.is_some_and(|function| function.name == "starts_with")
-                    && (is("Path", var) || is("NewPath", var))
-                    && let Some(prefix) = constant(prefix)
-                {
-                    filter.prefix = bytes(&prefix);
-                }
+                let prefix = match (function.map(|f| f.name.as_str()), args.as_slice()) {
+                    (Some("starts_with"), [Expr::Var(var), prefix])
+                        if is("Path", var) || is("NewPath", var) =>
+                    {
+                        constant(prefix).map(|prefix| bytes(&prefix))
+                    }
+                    (
+                        Some("change_affects"),
+                        [Expr::Var(action), Expr::Var(old), Expr::Var(new), top],
+                    ) if is("Action", action) && is("Path", old) && is("NewPath", new) => {
+                        let top = constant(top).map(|top| bytes(&top));
+                        top.map(|top| top.strip_suffix(b"/").unwrap_or(&top).to_vec())
+                    }
+                    _ => None,
+                };
+                filter.prefix = prefix.unwrap_or(filter.prefix);
             }
             _ => {}
         }
@@ -156,6 +165,8 @@ mod tests {
         let recent =
             "h(P) :- change(T, Path: P), T > now() - 30ns, starts_with(P, \"/b/\"); ? h(P);";
         assert_eq!(of(recent), ("/b/".to_owned(), None, 70));
+        let tree = "? r(T) :- change(T, A, P, N), change_affects(A, P, N, \"/c/\");";
+        assert_eq!(of(tree), ("/c".to_owned(), None, 0));
         assert_eq!(of("? r(T) :- change(T), T < 5;"), all);
         assert_eq!(
             of("? r(P) :- change(Path: P), !starts_with(P, \"/b\");"),

@@ -28,11 +28,12 @@ use boomfs_client::{
     Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream, WarningHandler, errno,
 };
 use boomfs_namenode::queries::library::CHANGES_NEED_CLIENT;
+use boomfs_namenode::queries::{Check, LATE_FLUSH};
 use remote::Remote;
 pub use remote::unknown_relations;
 use resume::Baseline;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::mpsc;
 
 /// Planning recurses through a query's helpers.
@@ -61,6 +62,8 @@ pub struct Pages {
     /// It is repeated in this process if it turns out to read the change log.
     may_coordinate: bool,
     resumption: Resumption,
+    /// Why the next page would be incomplete.
+    refusal: Arc<OnceLock<String>>,
 }
 
 /// What a subscription to changes does about a lost connection.
@@ -120,6 +123,8 @@ pub async fn open(
     scope: Scope,
     warn: WarningHandler,
 ) -> Result<Pages, Error> {
+    let refusal = Arc::default();
+    let warn = sort_warnings(&request, warn, Arc::clone(&refusal));
     let mut resumption = Resumption::None;
     if request.mode == QueryMode::Changes {
         let is_on_observer = matches!(scope, Scope::Observer { .. });
@@ -130,15 +135,6 @@ pub async fn open(
             Resumption::Warning(Arc::clone(&warn), false)
         };
     }
-    let seen = Mutex::new(BTreeSet::new());
-    let warn: WarningHandler = Arc::new(move |warning: String| {
-        if seen
-            .lock()
-            .is_ok_and(|mut seen| seen.insert(warning.clone()))
-        {
-            warn(warning);
-        }
-    });
     let query = (client.clone(), request.clone(), Arc::clone(&warn));
     let mut may_coordinate = false;
     let (source, retry) = if let Scope::Observer { stale } = scope {
@@ -156,6 +152,33 @@ pub async fn open(
         source,
         retry,
         resumption,
+        refusal,
+    })
+}
+
+/// A handler that turns the warnings of an incomplete result into a refusal, and passes on each other one once.
+fn sort_warnings(
+    request: &QueryRequest,
+    warn: WarningHandler,
+    refusal: Arc<OnceLock<String>>,
+) -> WarningHandler {
+    let (text, is_subscription) = (request.text.clone(), request.mode.is_subscription());
+    let seen = Mutex::new(BTreeSet::new());
+    Arc::new(move |warning: String| {
+        let check = match warning.as_str() {
+            resume::MAY_HAVE_GAP => Some(Check::Gap),
+            // A subscription gets those changes later.
+            _ if warning.starts_with(LATE_FLUSH) && !is_subscription => Some(Check::Flush),
+            _ => None,
+        };
+        if let Some(Err(why)) = check.map(|check| check.refuse(&text, &warning)) {
+            refusal.get_or_init(|| why);
+        } else if seen
+            .lock()
+            .is_ok_and(|mut seen| seen.insert(warning.clone()))
+        {
+            warn(warning);
+        }
     })
 }
 
@@ -201,6 +224,9 @@ impl Pages {
                     Some(page)
                 }
             };
+            if let Some(why) = self.refusal.get() {
+                return Err(Error::Refused(errno::failure(errno::EIO, why.clone())));
+            }
             if page.is_some() {
                 return Ok(page);
             }

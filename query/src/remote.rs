@@ -2,6 +2,7 @@
 
 use crate::names::plain_rows;
 use boomfs_client::{Client, Error, QueryPage, QueryRequest, WarningHandler, errno};
+use boomfs_namenode::queries::Check;
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{FromObserver, ToObserver, role};
 use overlog::Value;
@@ -62,9 +63,9 @@ impl Remote {
                 }
             }
             if self.client.scope().await?.len() < root.partitions().await?.len() {
-                (self.warn)(
-                    "a query on an observer describes the whole tree, not one partition".to_owned(),
-                );
+                let problem = "a query on an observer describes the whole tree, not one partition";
+                let checked = Check::Partition.refuse(&self.request.text, problem);
+                checked.map_err(crate::errors::invalid)?;
             }
             self.answer(&root).await
         };

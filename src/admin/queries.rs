@@ -3,7 +3,6 @@
 use super::partitions;
 use anyhow::Context;
 use boomfs_client::{Client, QueryRequest, errno};
-use boomfs_wire::Failure;
 use serde::de::DeserializeOwned;
 
 /// Maximum number of rows fetched.
@@ -17,27 +16,6 @@ pub async fn each_row<T: DeserializeOwned>(
 ) -> anyhow::Result<()> {
     let mut stream = client.open_query(request).await?;
     while let Some(page) = stream.next().await? {
-        for row in page.added {
-            take(parse(&row)?)?;
-        }
-    }
-    Ok(())
-}
-
-/// Like [`each_row`], but fails with EINVAL if the text of the query draws a warning, which is then the message.
-pub async fn each_row_without_warning<T: DeserializeOwned>(
-    client: &Client,
-    request: QueryRequest,
-    mut take: impl FnMut(T) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let mut stream = client.open_query(request).await?;
-    let (found, warnings) = std::sync::mpsc::channel();
-    stream.on_warning(std::sync::Arc::new(move |warning| _ = found.send(warning)));
-    while let Some(page) = stream.next().await? {
-        if let Some(message) = warnings.try_iter().find(|text| text.contains("--> query:")) {
-            let errno = errno::EINVAL;
-            return Err(boomfs_client::Error::Refused(Failure { errno, message }).into());
-        }
         for row in page.added {
             take(parse(&row)?)?;
         }

@@ -4,7 +4,7 @@ mod expiry;
 mod storage;
 
 use crate::admin::progress::Print;
-use crate::admin::queries::{each_row_without_warning, errno_of};
+use crate::admin::queries::{each_row, errno_of};
 use crate::admin::{jobs, partitions};
 use crate::connection::with_session;
 use crate::errors::usage;
@@ -240,7 +240,7 @@ async fn add(client: &Client, args: &Add) -> anyhow::Result<()> {
         flush: false,
         ..QueryRequest::new(policy.effects())
     };
-    let counted = each_row_without_warning(client, request, count).await;
+    let counted = each_row(client, request, count).await;
     counted.map_err(|error| refusal(error, &args.file, &text))?;
     if !args.dry_run {
         let interval_ns = args.interval_ns.unwrap_or(DEFAULT_INTERVAL_NS);
@@ -268,13 +268,6 @@ fn refusal(error: anyhow::Error, file: &Path, text: &str) -> anyhow::Error {
 /// Prints the diagnostics for the policy's own lines, and returns the cause. Those for later lines are in the rules that
 /// follow it in the query, which the user has never seen.
 fn explain(error: &str, file: &Path, text: &str) -> String {
-    if error.starts_with("warning[") {
-        note!(
-            "{}",
-            error.replace("--> query:", &format!("--> {}:", file.display()))
-        );
-        return "it has a value that is probably a mistake".to_owned();
-    }
     if !error.starts_with("error[") {
         return error.to_owned();
     }

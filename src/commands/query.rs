@@ -12,11 +12,14 @@ use crate::options::{ClusterOptions, parse};
 use anyhow::Context;
 use boomfs_cli_support::layout::Format;
 use boomfs_client::QueryMode;
+use boomfs_namenode::queries::Check;
 use boomfs_query::Scope;
 use execute::Options;
 use session::Session;
 use std::io::IsTerminal;
 use std::path::PathBuf;
+
+const MAX_SCRIPT_MIB: u64 = 64;
 
 #[derive(clap::Args, Debug)]
 #[command(
@@ -73,6 +76,9 @@ pub struct Args {
     /// Query a snapshot, given as DIR/.snapshot/NAME or by its name if that is unique
     #[arg(long, value_name = "SNAPSHOT", conflicts_with_all = ["observer", "per_partition", "watch", "changes_only"])]
     at: Option<std::ffi::OsString>,
+    /// Accept a result that this check would refuse; the error names the check. May be repeated
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    allow: Vec<Check>,
     /// Accept an answer from any NameNode, or from an observer, which may be behind the leader
     #[arg(long)]
     stale: bool,
@@ -100,6 +106,7 @@ impl Args {
             order: self.sort.clone(),
             limit: self.limit,
             snapshot: None,
+            allowed: self.allow.clone(),
             scope: match (self.observer, self.per_partition) {
                 (true, _) => Scope::Observer { stale: self.stale },
                 (false, true) => Scope::PerPartition,
@@ -112,15 +119,12 @@ impl Args {
     fn script(&self) -> anyhow::Result<Option<String>> {
         let stdin = std::io::stdin();
         let text = match &self.file {
-            Some(path) if path.as_os_str() != "-" => boomfs_io::text::read(path)
+            Some(path) if path.as_os_str() != "-" => std::fs::File::open(path)
+                .and_then(|file| boomfs_io::text::read_from(file, MAX_SCRIPT_MIB))
                 .with_context(|| format!("cannot read {}", path.display()))?,
             None if self.query.is_some() || stdin.is_terminal() => return Ok(None),
-            _ => {
-                let mut bytes = Vec::new();
-                let read = std::io::Read::read_to_end(&mut stdin.lock(), &mut bytes);
-                read.and_then(|_| boomfs_io::text::decode(&bytes))
-                    .context("cannot read stdin")?
-            }
+            _ => boomfs_io::text::read_from(stdin.lock(), MAX_SCRIPT_MIB)
+                .context("cannot read stdin")?,
         };
         Ok(Some(text))
     }

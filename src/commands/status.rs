@@ -43,6 +43,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let restores = open_restores(&reports).await?;
     let undelivered = Undelivered::read(&reports).await?;
     let schedules = snapshots::failing_schedules(&reports).await?;
+    let views = crate::admin::views::failing(&reports).await?;
     let in_trash = trash_hints::of_status(&reports, !space_warnings(&status).is_empty()).await;
     let id = reports.first().map_or(0, |first| first.partition.cluster.0);
     let has_root = |report: &Report| report.partition.number == 0 && report.status.is_ok();
@@ -51,7 +52,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     }
     client.close().await?;
     let insecure = discovery::is_insecure(&args.cluster)?;
-    let warnings = storage.warnings().chain(undelivered.warning());
+    let warnings = storage.warnings().chain(undelivered.warning()).chain(views);
     let verdict = overall(&status, &reports, schedules.len(), warnings) + &in_trash;
     if args.json {
         let mut all = as_json(id, &status, impaired);

@@ -158,13 +158,8 @@ async fn create(root: &Client, args: &Create, text: String) -> anyhow::Result<()
         .as_ref()
         .map_or(name.into(), |path| path.to_string_lossy());
     let located = |text: String| text.replace("--> query:", &format!("--> {file}:"));
-    match Definitions::read(root, &text)
-        .await?
-        .check(name, &text, io.now_ns())
-    {
-        Ok(warnings) => warnings
-            .into_iter()
-            .for_each(|warning| note!("{}", located(warning))),
+    match Definitions::read(root, &text).await?.check(name, &text) {
+        Ok(()) => {}
         Err(why) if why.contains('\n') => return Err(Diagnostics(located(why)).into()),
         Err(why) => bail!("cannot create the view: {why}"),
     }

@@ -220,7 +220,7 @@ fn the_guide_matches_the_catalog() -> Result<()> {
         .filter_map(|line| line.rsplit('`').nth(1))
         .map(ask)
         .collect::<Result<_>>()?;
-    assert_eq!(answers.len(), 8);
+    assert_eq!(answers.len(), 10);
 
     let data = up.data.display().to_string();
     let watched = GUIDE

@@ -254,58 +254,6 @@ fn the_prompt_works_on_a_terminal() -> Result<()> {
 }
 
 #[test]
-fn totals_that_include_the_trash_have_a_warning() -> Result<()> {
-    with_tool(|tool| {
-        let warns = |body: &str| -> Result<bool> {
-            let ran = tool.shell(&format!("q '? r(sum<S>) :- {body};'"))?;
-            ensure!(ran.code == Some(0), "{ran}");
-            Ok(ran.stderr.contains("files in the trash"))
-        };
-        tool.up.boomfs(&["trash", "enable"])?;
-        tool.env
-            .sh(&tool.up.mount, "echo text | tee kept >gone; sync gone")?;
-        assert!(!warns("inode(Size: S)")?);
-        tool.env.sh(&tool.up.mount, "rm gone")?;
-        for (body, expected) in [
-            ("inode(Size: S)", true),
-            ("S := count<I> { inode(I, file) }", true),
-            ("inode(Size: S, Nlink: N), N > 0", false),
-            ("inode(I, Size: S), fqpath(_, I)", false),
-            ("inode(I, Size: S), notin orphan(I)", false),
-            ("entry(Size: S)", false),
-        ] {
-            assert_eq!(warns(body)?, expected, "{body}");
-        }
-        let data = tool.up.data.display().to_string();
-        let checked = tool.env.boomfs(&["fsck", "--data", &data])?;
-        ensure!(!checked.stderr.contains("trash"), "{checked}");
-        Ok(())
-    })
-}
-
-#[test]
-fn a_subscription_warns_if_its_time_stands_still() -> Result<()> {
-    with_tool(|tool| {
-        let data = tool.up.data.display().to_string();
-        let query = "? r(P) :- entry(P, Mtime: T), T < now() + 1d;";
-        for (more, expected) in [(None, true), (Some("--observer"), false)] {
-            let args = ["query", "--data", &data, "--watch", query]
-                .into_iter()
-                .chain(more);
-            let mut watch = tool.env.start(&Vec::from_iter(args))?;
-            watch.line(MINUTE, |line| line == "+ /")?;
-            eventually(MINUTE, "the warning", || {
-                let said = watch.stderr().concat();
-                ensure!(said.contains("add --observer") == expected, "{said}");
-                Ok(())
-            })?;
-            watch.stop(MINUTE)?;
-        }
-        Ok(())
-    })
-}
-
-#[test]
 fn print0_prints_the_bytes_of_paths() -> Result<()> {
     with_tool(|tool| {
         let names = r#"for n in 'a b' 'line\nbreak' '\377"' '\357\277\275ff' '=1' 'back\\slash'; do touch -- "$(printf "$n")"; done"#;
@@ -349,66 +297,6 @@ fn files_that_are_being_written_are_never_missing() -> Result<()> {
         watch.line(MINUTE, |line| line == "+ /end")?;
         assert_eq!(watch.stdout(), ["= P", "+ /end"]);
         watch.stop(MINUTE)?;
-        Ok(())
-    })
-}
-
-#[test]
-fn doubtful_queries_run_with_a_warning() -> Result<()> {
-    with_tool(|tool| {
-        tool.env.sh(&tool.up.mount, "touch empty; echo text >f")?;
-        let file = "? r(P) :- file(P, I, S), inode(I, Mode: M, Mtime: T)";
-        let cases = [
-            (", M == 0644", "0o644"),
-            (", band(M, 111) != 0", "0o111"),
-            (", T < now() - 6M", "`6M` is a size"),
-            (", S > 100m", "100MB"),
-            (", T < 30d", "now() - 30d"),
-            (", T < 30 * 1d", "now() - 30 * 1d"),
-            (
-                ", X := 7, X - 15m < T, X * 1d < T, now() - X > 1d, X - T < 1d",
-                "",
-            ),
-            (", T > 1700000000", "date("),
-            (", now() - T > 3600", "nanoseconds"),
-            (", P == 'f'", "absolute"),
-            (", P == '/.snapshot/s/f'", "--at"),
-            (", starts_with(P, '/d/.snapshot/')", "--at"),
-            (
-                ", symlink(_, L), notin file(normalize_path(P + '/' + L))",
-                "link_target",
-            ),
-            (
-                ", M == 0o644, S < 100MB, now() - T < 1y, T > date('2020-01-01'), P != '/'",
-                "",
-            ),
-        ];
-        let cases = cases.map(|(condition, hint)| (format!("{file}{condition};"), hint));
-        let helpers = [
-            (
-                "age(P, now() - T) :- file(P, I), inode(I, Mtime: T); ? age(P, A), A > 6M;",
-                "is a size",
-            ),
-            (
-                "h(P, 10 / S) :- file(P, _, S); ? h(P, N);",
-                "division by zero",
-            ),
-        ];
-        for (query, hint) in cases
-            .into_iter()
-            .chain(helpers.map(|(query, hint)| (query.to_owned(), hint)))
-        {
-            let ran = tool.shell(&format!("q \"{query}\""))?;
-            ensure!(
-                ran.code == Some(0) && ran.stderr.contains(hint),
-                "{query}: {ran}"
-            );
-            assert_eq!(
-                ran.stderr.matches("warning").count(),
-                usize::from(!hint.is_empty()),
-                "{ran}"
-            );
-        }
         Ok(())
     })
 }

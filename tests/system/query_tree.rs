@@ -256,19 +256,26 @@ fn subscriptions_and_proofs_span_partitions() -> Result<()> {
         let output = up.boomfs(&["query", option, query])?;
         ensure!(output.contains(expected), "{query}: {output}");
     }
-    let mixed = env.boomfs(&[
-        "query",
-        "--data",
-        &data,
-        "--json",
-        "? namenode(N), file('/a/f');",
-    ])?;
+    let mixed = |option| {
+        env.boomfs(&[
+            "query",
+            "--data",
+            &data,
+            "--json",
+            option,
+            "? namenode(N), file('/a/f');",
+        ])
+    };
+    let refused = mixed("--limit=9")?;
     ensure!(
-        mixed
-            .stderr
-            .contains("namenode describes a single partition")
-            && mixed.stdout.contains(r#""Partition":"/a""#),
-        "{mixed}"
+        refused.code == Some(1)
+            && refused
+                .stderr
+                .contains("namenode describes a single partition"),
+        "{refused}"
     );
+    for option in ["--per-partition", "--allow=partition"] {
+        ensure!(mixed(option)?.ok()?.contains(r#""Partition":"/a""#));
+    }
     up.stop()
 }

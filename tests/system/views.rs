@@ -224,13 +224,10 @@ fn views_expire_rows_read_each_other_and_fail_alone() -> Result<()> {
         "ratio",
         "? r(Ino, Ratio: 10 / Size) :- inode(Ino, file, Size: Size);",
     )?)?;
-    let partial = env.boomfs(&commands.words(&["query", "? ratio(_);"]))?;
-    ensure!(
-        partial
-            .stderr
-            .contains("in the view ratio, rows for which an expression failed"),
-        "{partial}"
-    );
+    commands.refuses(
+        &["query", "? ratio(_);"],
+        "in the view ratio, an expression failed",
+    )?;
     commands.refuses(
         &["query", "--observer", "? r(10 / S) :- file(_, _, S);"],
         "zero",

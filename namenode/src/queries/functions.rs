@@ -6,7 +6,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use overlog::Value;
 use overlog::functions::{EvalError, Function};
-use overlog::ir::Type::{Bool, Int, Str};
+use overlog::ir::Type::{Any, Bool, Float, Int, Str};
 
 /// All functions, for a query that starts at `now_ns`.
 pub fn all(now_ns: i64) -> Vec<Function> {
@@ -18,6 +18,15 @@ pub fn all(now_ns: i64) -> Vec<Function> {
         Function::new("glob", &[Str, Str], Bool, |args| {
             glob::matches(string(args, 0), string(args, 1)).map(Value::Bool)
         }),
+        Function::new("change_affects", &[Str, Str, Str, Str], Bool, |args| {
+            let [action, path, new_path, top] = [0, 1, 2, 3].map(|at| string(args, at));
+            Ok(Value::Bool(boomfs_wire::change_affects(
+                action,
+                [path, new_path],
+                top,
+            )))
+        }),
+        Function::new("log2", &[Any], Float, log2),
         formatter("format_time", |ns| format_time(ns, "%Y-%m-%d %H:%M:%S")),
         formatter("format_date", |ns| format_time(ns, "%Y-%m-%d")),
         formatter("format_size", format_size),
@@ -32,6 +41,20 @@ pub fn all(now_ns: i64) -> Vec<Function> {
 /// A string argument. The engine checks the types before a call.
 fn string(args: &[Value], at: usize) -> &[u8] {
     args.get(at).and_then(Value::as_bytes).unwrap_or_default()
+}
+
+fn log2(args: &[Value]) -> Result<Value, EvalError> {
+    let number = match args {
+        [Value::Int(number)] => *number as f64,
+        [Value::Float(number)] => *number,
+        _ => 0.0,
+    };
+    match number > 0.0 {
+        true => Ok(Value::float(number.log2())),
+        false => Err(EvalError(
+            "log2 needs a positive number; for sizes, write log2(max(Size, 1))".to_owned(),
+        )),
+    }
 }
 
 fn formatter(name: &str, format: fn(i64) -> String) -> Function {

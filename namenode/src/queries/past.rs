@@ -1,6 +1,7 @@
 //! Queries about snapshots. A query selects them with the facts `at_snapshot(Id)` and `compare_snapshots(From, To)`.
 
 use super::past_shortcuts::Shortcuts;
+use super::snapshot_names;
 use overlog::ir::{Action, Fact, Program, RelId, RelKind, Relation, Rule};
 use overlog::plan::graph::{reads_through, through};
 use overlog::visit::visit_atoms;
@@ -72,29 +73,6 @@ pub fn refuse_selection(program: &Program) -> Result<(), String> {
     })
 }
 
-/// Fails unless these are snapshots of one directory. After the first, an ID may stand for the present.
-fn check_ids(node: &mut Node, ids: &[Value]) -> Result<(), String> {
-    let rows = node.program().find("snapshot").map(|rel| node.rows(rel));
-    let rows = rows.transpose()?.unwrap_or_default();
-    let id_and_dir = |row: &overlog::Row| {
-        let mut values = row.values().into_iter();
-        values.next().zip(values.next())
-    };
-    let all: BTreeMap<Value, Value> = rows.iter().filter_map(id_and_dir).collect();
-    let mut dirs = BTreeSet::new();
-    for (position, id) in ids.iter().enumerate() {
-        if position == 0 || *id != Value::Int(i64::MAX) {
-            let unknown =
-                || format!("this partition has no snapshot with the ID {id}; see snapshot_info");
-            dirs.insert(all.get(id).ok_or_else(unknown)?);
-        }
-    }
-    match dirs.len() {
-        1 => Ok(()),
-        _ => Err("the snapshots belong to different directories; see snapshot_info".to_owned()),
-    }
-}
-
 /// Passes the query's facts of one relation to a view of [`SOURCES`]. Returns whether there were any.
 fn pass_facts(
     node: &mut Node,
@@ -108,17 +86,18 @@ fn pass_facts(
     let columns = program.relation(rel).columns.len();
     let facts = program.facts.iter().filter(|fact| fact.rel == from);
     let rows: Vec<Vec<Value>> = facts.map(|fact| fact.row.clone()).collect();
-    let is_id = |value: &Value| value.as_int().is_some();
-    match <[_; 1]>::try_from(rows) {
-        Ok([row]) if row.len() == columns && row.iter().all(is_id) && row.is_sorted() => {
-            check_ids(node, &row)?;
-            program.facts.push(Fact { rel, row });
-            Ok(true)
-        }
-        _ => Err(format!(
-            "{name} must be one fact with {columns} snapshot ID(s), the oldest first; see snapshot_info"
-        )),
+    let malformed = || {
+        format!(
+            "{name} must be one fact with the names or IDs of {columns} snapshot(s), the oldest first; see snapshot_info"
+        )
+    };
+    let [given] = <[_; 1]>::try_from(rows).map_err(|_| malformed())?;
+    let row = snapshot_names::resolve(node, &given)?;
+    if row.len() != columns || !row.is_sorted() {
+        return Err(malformed());
     }
+    program.facts.push(Fact { rel, row });
+    Ok(true)
 }
 
 /// Applies those facts.

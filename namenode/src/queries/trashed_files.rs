@@ -1,14 +1,19 @@
-//! Warns of totals over `inode`, which also has the files in the trash.
+//! Refuses totals over `inode`, which also has the files in the trash.
 
+use super::checks::Check;
 use overlog::ir::{Arg, Atom, Program, Term, VarId};
 use overlog::visit::{atom_vars, atoms};
 use overlog::{Node, Prepared, Value};
 
-const WARNING: &str =
+const PROBLEM: &str =
     "totals over inode include the files in the trash; use entry, or add the condition Nlink > 0";
 
-/// The warning for a query, if it would count such files and the trash has entries.
-pub fn warning(node: &mut Node, query: &Prepared) -> Option<String> {
+/// Fails if a query would count such files and the trash has entries.
+pub fn refuse_totals_with_trash(
+    node: &mut Node,
+    query: &Prepared,
+    text: &str,
+) -> Result<(), String> {
     let (program, own) = (&*query.program, query.rule.span.source);
     let helpers = program.rules.iter().filter(|rule| rule.span.source == own);
     let counts = helpers.chain([&query.rule]).any(|rule| {
@@ -17,8 +22,12 @@ pub fn warning(node: &mut Node, query: &Prepared) -> Option<String> {
                 matches!(term, Term::Agg { body, outer, .. } if reads_all_inodes(program, body, outer))
             })
     });
-    let trashed = node.program().find("trashed").filter(|_| counts)?;
-    (node.estimated_rows(trashed) > 0).then(|| WARNING.to_owned())
+    match node.program().find("trashed") {
+        Some(trashed) if counts && node.estimated_rows(trashed) > 0 => {
+            Check::Trash.refuse(text, PROBLEM)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Whether a body has an atom of `inode` whose rows nothing requires to have a name.

@@ -129,7 +129,7 @@ fn golden_diagnostics() {
     // Only a host knows the units of its columns.
     for (code, _) in CODES
         .iter()
-        .filter(|(code, _)| *code != crate::diag::code::DOUBTFUL_VALUE)
+        .filter(|(code, _)| *code != crate::diag::code::WRONG_RESULT)
     {
         assert!(covered.contains(code), "no case for {code}");
     }

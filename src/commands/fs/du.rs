@@ -46,7 +46,8 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    length: u64,
+    /// Sparse files can add up to more than 64 bits.
+    length: u128,
     allocated: u64,
     files: u64,
     directories: u64,
@@ -56,7 +57,7 @@ impl Usage {
     fn of(attr: &Attr) -> Usage {
         let is_dir = attr.kind == Kind::Dir;
         let length = if attr.kind == Kind::File {
-            attr.size
+            attr.size.into()
         } else {
             0
         };
@@ -69,7 +70,7 @@ impl Usage {
     }
 
     fn add(&mut self, other: Usage) {
-        self.length = self.length.saturating_add(other.length);
+        self.length += other.length;
         self.allocated = self.allocated.saturating_add(other.allocated);
         self.files += other.files;
         self.directories += other.directories;
@@ -177,14 +178,16 @@ async fn from_totals(
         todo.extend(below.map(|(name, (ino, sum))| (path.join(&name), ino, sum)));
         lines.push((path, sum));
     }
-    // A total beyond 64 bits has no row.
     Some(lines).filter(|lines| !lines.is_empty())
 }
 
 fn print(args: &Args, path: &RemotePath, sum: Usage, kind: &str) -> anyhow::Result<()> {
     if args.json {
+        let size = u64::try_from(sum.length).ok();
+        let size = size
+            .with_context(|| format!("{path}: its files add up to 16 EiB or more; omit --json"))?;
         return output::json(&json!({
-            "path": path.to_string(), "kind": kind, "size": sum.length, "allocated": sum.allocated,
+            "path": path.to_string(), "kind": kind, "size": size, "allocated": sum.allocated,
             "files": sum.files, "directories": sum.directories,
         }));
     }

@@ -1,7 +1,7 @@
 //! `boomfs policy add` for a policy that moves files to the trash.
 
 use crate::admin::progress::Print;
-use crate::admin::queries::each_row_without_warning;
+use crate::admin::queries::each_row;
 use crate::{host, output};
 use boomfs_client::{Client, Op, QueryRequest};
 use boomfs_namenode::policy::ExpiryPolicy;
@@ -85,7 +85,7 @@ impl Add<'_> {
             }
         };
         let request = QueryRequest::new(ExpiryPolicy(self.text).effects());
-        each_row_without_warning(client, request, count).await?;
+        each_row(client, request, count).await?;
         Ok(summary)
     }
 

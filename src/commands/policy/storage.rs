@@ -1,7 +1,7 @@
 //! The check and the dry run of a policy that chooses erasure codes or storage classes.
 
 use crate::admin::progress::Print;
-use crate::admin::queries::{each_row_without_warning, status_rows};
+use crate::admin::queries::{each_row, status_rows};
 use crate::output;
 use anyhow::ensure;
 use boomfs_client::{Client, QueryRequest};
@@ -42,7 +42,7 @@ pub async fn check(
         ..QueryRequest::new(policy.storage_effects())
     };
     let mut changes = 0;
-    each_row_without_warning(client, request, |effect: Effect| {
+    each_row(client, request, |effect: Effect| {
         ensure!(
             !effect.choice.starts_with("invalid"),
             "{effect}; a code must have 2 to 16 data parts and 1 to 8 parity parts"

@@ -7,8 +7,10 @@ use crate::output;
 use boomfs_cli_support::cell::{cells, sorted};
 use boomfs_cli_support::layout::{Format, Layout};
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest};
+use boomfs_namenode::queries::{Check, LOCAL_MOUNT};
 use boomfs_observer::shipped::VIEWS;
 use boomfs_query::{Pages, Scope};
+use boomfs_wire::text::literal;
 use std::sync::Arc;
 
 /// A result within both bounds is sorted and aligned as a whole. A larger one is streamed.
@@ -37,13 +39,31 @@ pub struct Options {
     pub scope: Scope,
     /// The ID of the snapshot to query.
     pub snapshot: Option<u64>,
+    pub allowed: Vec<Check>,
+}
+
+/// The facts that pass the options to the NameNode.
+async fn facts(client: &Client, text: &str, options: &Options) -> String {
+    let mut facts = String::from_iter(options.allowed.iter().map(|check| check.fact()));
+    facts.extend(options.snapshot.map(|id| format!("at_snapshot({id}); ")));
+    for mount in boomfs_fuse_mount::mount_points().unwrap_or_default() {
+        let Some(mount) = mount.to_str().filter(|mount| text.contains(mount)) else {
+            continue;
+        };
+        // The filesystem may have a directory with the same path.
+        let mount = literal(mount.as_bytes());
+        let own = fetch(client, &format!("? r(Ino) :- fqpath({mount}, Ino);")).await;
+        if own.is_ok_and(|rows| rows.is_empty()) {
+            facts += &format!("{LOCAL_MOUNT}({mount}); ");
+        }
+    }
+    facts
 }
 
 /// Runs a query and prints its result. Dropping the future cancels the query.
 pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Result<()> {
     let proves = matches!(options.mode, QueryMode::Why | QueryMode::WhyNot);
-    let fact = options.snapshot.map(|id| format!("at_snapshot({id}); "));
-    let mut request = QueryRequest::new(&(fact.unwrap_or_default() + text));
+    let mut request = QueryRequest::new(facts(client, text, options).await + text);
     request.mode = options.mode;
     request.order.clone_from(&options.order);
     request.limit = options.limit.or(proves.then_some(PROOFS));
@@ -71,14 +91,8 @@ pub async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String
 }
 
 fn print_warning(warning: String) {
-    // A diagnostic has its own label.
-    let label = if warning.contains('\n') && warning.starts_with("warning[") {
-        ""
-    } else {
-        "boomfs: warning: "
-    };
     let lines = Vec::from_iter(warning.lines().map(output::plain));
-    note!("{label}{}", lines.join("\n"));
+    note!("boomfs: warning: {}", lines.join("\n"));
 }
 
 /// A client for the catalog, which is the same in every partition.

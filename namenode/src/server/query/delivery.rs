@@ -91,12 +91,6 @@ impl Delivery {
         }
     }
 
-    pub fn warn(&self, warnings: Vec<String>) {
-        for warning in warnings {
-            self.report_progress(Some(warning));
-        }
-    }
-
     pub fn fail(&self, code: i32, message: String) {
         self.conn
             .push(failed(self.req, errno::failure(code, message)));

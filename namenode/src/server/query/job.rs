@@ -6,6 +6,7 @@ use super::referral::reads_only_replicated_state;
 use super::share::MS;
 use super::start;
 use crate::codec::{feed, json};
+use crate::queries::{self, Check, LATE_FLUSH};
 use crate::server::node::Rules;
 use boomfs_io::Io;
 use boomfs_wire::{QueryMode, QueryRequest};
@@ -148,8 +149,7 @@ impl Job {
         }
         if !late.is_empty() {
             let late = late.join(", ");
-            let warning =
-                format!("the result may lack the latest changes by {late}: not flushed in time");
+            let warning = format!("{LATE_FLUSH} {late}: not flushed in time");
             self.delivery.report_progress(Some(warning));
         }
     }
@@ -174,10 +174,10 @@ impl Job {
             Ok,
         )?;
         if matches!(self.stage, Stage::New) {
-            let mut warnings =
-                crate::queries::warnings_with(&query, self.request.mode.is_subscription());
-            warnings.extend(crate::queries::trash_warning(&mut rules.node, &query));
-            self.delivery.warn(warnings);
+            if self.request.mode.is_subscription() {
+                queries::refuse_fixed_time(&query)?;
+            }
+            queries::refuse_totals_with_trash(&mut rules.node, &query, &self.request.text)?;
         }
         if let (Stage::New, Some((events, number)), true) = (&self.stage, flush, self.request.flush)
         {
@@ -235,8 +235,11 @@ impl Job {
                 Some(page) => page,
                 None => node.advance(stream, ADVANCE_STEPS)?,
             };
-            self.delivery.warn(stream.take_warnings());
             let is_feed = self.request.mode == QueryMode::Feed;
+            // A feed serves all views of an observer, so one row must not end it.
+            for problem in stream.take_warnings().iter().filter(|_| !is_feed) {
+                Check::Expression.refuse(&self.request.text, problem)?;
+            }
             if self.request.mode.is_subscription() && !is_feed && self.update.is_none() {
                 page.added.sort_unstable();
             }

@@ -48,7 +48,8 @@ impl PolicyEvents {
 
 enum Stage {
     New(String),
-    Running(Stream),
+    /// With the text of its query.
+    Running(Stream, String),
     /// With the error, or "" after a success.
     Evaluated(String),
 }
@@ -92,30 +93,25 @@ impl Evaluation {
         let until_ns = io.mono_ns() + MS;
         match &mut self.stage {
             Stage::New(text) => {
-                let query = start::prepare(rules, text, io.now_ns())?;
-                if let Some(warning) = crate::queries::warnings(&query).first() {
-                    return Err(format!(
-                        "paused until it is added again without this {warning}"
-                    ));
-                }
+                let query = start::prepare(rules, text, io.now_ns()).map_err(|error| {
+                    format!("paused until it is added again without this {error}")
+                })?;
+                let text = std::mem::take(text);
                 let selection = Selection {
                     order: Vec::new(),
                     limit: self.max_files.or(Some(MAX_CHANGES)),
                 };
                 let limits = budget(rules.node.stored_rows()).limits(Usage::default());
-                self.stage = Stage::Running(rules.node.select(&query, &selection, limits)?);
+                self.stage = Stage::Running(rules.node.select(&query, &selection, limits)?, text);
             }
-            Stage::Running(stream) => {
+            Stage::Running(stream, text) => {
                 for _ in 0..ADVANCES_PER_SLICE {
                     let page = rules.node.advance(stream, ADVANCE_STEPS);
                     self.steps = stream.steps();
                     let page = page?;
-                    for warning in stream.take_warnings() {
-                        // A row that is left out may be the one that protects a file.
-                        if self.max_files.is_some() {
-                            return Err(warning);
-                        }
-                        tracing::warn!("policy {}: {warning}", self.name);
+                    // A row that is left out may be the one that protects a file.
+                    for problem in stream.take_warnings() {
+                        crate::queries::Check::Expression.refuse(text, &problem)?;
                     }
                     self.changes.extend(page.added);
                     if page.status == Status::Finished {
