@@ -25,6 +25,7 @@ pub const ADMIN_FILE: &str = "client.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Credentials with less remaining validity are renewed, which happens 90 days after issue.
 const RENEW_BELOW: Duration = CERTIFICATE_LIFETIME.saturating_sub(DAY.saturating_mul(90));
+const SPEND_PAUSE: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A random certificate ID. A node's ID also identifies its data directory.
@@ -53,6 +54,33 @@ async fn request_certificate(
         boomfs_client::request_certificate(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT)
             .await;
     asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.part))
+}
+
+/// Makes a token void that this process does not need. Other users can read it in the arguments, and would otherwise get
+/// a certificate for it. The task tries until the cluster has answered.
+pub fn spend_token(namenodes: &[String], token: &Token) -> tokio::task::JoinHandle<()> {
+    let (io, namenodes, token) = (Io::real(), namenodes.to_vec(), token.clone());
+    let principal = Principal {
+        part: token.part.clone(),
+        number: if token.is_for_node() {
+            random_id(&io)
+        } else {
+            token.number()
+        },
+    };
+    boomfs_io::spawn(async move {
+        loop {
+            let asked = request_certificate(&io, &namenodes, &principal, Some(&token), &[]).await;
+            match asked.as_ref().map_err(|why| why.downcast_ref()) {
+                Ok(given) if !token.is_for_node() => {
+                    // The next start finds this certificate, and does not ask again.
+                    return drop(store(&keyring::default_dir(), &given.credentials));
+                }
+                Ok(_) | Err(Some(boomfs_client::Error::Refused(_))) => return,
+                Err(_) => io.sleep(SPEND_PAUSE).await,
+            }
+        }
+    })
 }
 
 fn is_valid(io: &Io, own: &Credentials) -> bool {

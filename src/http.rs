@@ -3,7 +3,7 @@
 pub mod metrics;
 
 use crate::options::parse;
-use crate::{errors, host};
+use crate::{errors, host, output};
 use boomfs_console::metrics::Source;
 use boomfs_console::{Certificate, Cluster, Config, Server};
 use boomfs_io::address;
@@ -158,4 +158,16 @@ pub fn announcement(server: Option<&Server>) -> String {
         Some(_) => format!("\nconsole: {url}/ (token in {file})"),
         None => format!("\nmetrics: {url}/metrics (token in {file})"),
     }
+}
+
+/// A further line that tells how to get the login link, if [`announcement`] does not show it.
+pub fn login_command(server: Option<&Server>) -> String {
+    let Some(server) = server.filter(|_| !std::io::stdout().is_terminal()) else {
+        return String::new();
+    };
+    let file = output::shell_quoted(&server.token_file().to_string_lossy());
+    format!(
+        "\nfor a login link, run: echo \"{}/#token=$(cat {file})\"",
+        server.url()
+    )
 }

@@ -1,5 +1,6 @@
 //! `boomfs fs`: files and directories without a mount.
 
+mod access;
 mod cat;
 mod chmod;
 mod chown;

@@ -362,8 +362,8 @@ async fn start(
     let cluster = Cluster::new(console_io, running.namenode_addresses());
     let (data, metrics) = (dir.namenode(1), running.metrics(&client));
     running.http = args.console.start(default, &data, cluster, metrics).await?;
-    let link = running.http.as_ref().and_then(|server| server.login_link());
-    let link = link.map_or_else(String::new, |link| format!("\nconsole: {link}"));
+    let link =
+        http::announcement(running.http.as_ref()) + &http::login_command(running.http.as_ref());
     let file = ClusterFile {
         mount: Some(path.to_owned()),
         pid: Some(std::process::id()),

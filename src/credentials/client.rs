@@ -3,7 +3,7 @@
 use super::issuer::Issuer;
 use super::{
     ADMIN_FILE, io_with, is_valid, keyring_file, random_id, request_certificate,
-    sort_by_preference, store,
+    sort_by_preference, spend_token, store,
 };
 use crate::discovery;
 use crate::errors::Unreachable;
@@ -18,6 +18,10 @@ use boomfs_wire::role;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
+
+/// How long a client waits until a token that it does not need is void.
+const SPEND_WAIT: Duration = Duration::from_secs(2);
 
 /// The administrator's credentials in a data directory. In a NameNode's directory, the CA issues them on demand.
 fn admin_credentials(data: &Path) -> anyhow::Result<Option<Credentials>> {
@@ -69,7 +73,14 @@ pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Resul
             .iter()
             .find(|own| token.is_covered_by(own) && is_valid(&io, own));
         let own = match known {
-            Some(own) => own.clone(),
+            Some(own) => {
+                if all.iter().all(|own| own.badge().number != token.number()) {
+                    let spent = spend_token(&discovery::namenodes(cluster)?, token);
+                    // A server or a mount must also start while the cluster is down.
+                    _ = tokio::time::timeout(SPEND_WAIT, spent).await;
+                }
+                own.clone()
+            }
             None => redeem_token(&io, cluster, token).await?,
         };
         all.insert(0, own);

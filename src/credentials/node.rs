@@ -1,9 +1,9 @@
 //! Loads or obtains the certificate of a NameNode or DataNode.
 
 use super::issuer::reissue;
-use super::{io_with, is_valid, random_id, request_certificate, sort_by_preference};
+use super::{io_with, is_valid, random_id, request_certificate, sort_by_preference, spend_token};
 use crate::options::{AuthOptions, token};
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use boomfs_io::Io;
 use boomfs_io::keyring::{self, AUTHORITY, CERTIFICATE};
 use boomfs_io::trust::Principal;
@@ -25,6 +25,13 @@ pub async fn node_io(
     if let Some(mut own) = keyring::read(&path)? {
         if !is_valid(&io, &own) && data.join(AUTHORITY).exists() {
             own = reissue(data, &path)?;
+        }
+        if let Some(token) = &auth.token {
+            ensure!(
+                token.authority == own.authority() && !namenodes.is_empty(),
+                "this {part} already has a certificate and cannot use up the token, which other users can read; omit --token"
+            );
+            spend_token(namenodes, token);
         }
         return io_with(&io, &[own]);
     }

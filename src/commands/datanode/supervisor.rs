@@ -118,6 +118,9 @@ async fn format_at_first_start(args: &Run) -> anyhow::Result<()> {
         !directories.iter().any(|data| disk::is_formatted(data))
     });
     if !matches!(tokio::time::timeout(STRAGGLERS, is_new).await, Ok(Ok(true))) {
+        if args.token.is_some() {
+            crate::credentials::spend_token(&args.namenodes, &token);
+        }
         return Ok(());
     }
     let auth = AuthOptions {

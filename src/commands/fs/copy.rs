@@ -17,7 +17,7 @@ pub struct CopyFlags {
     /// Overwrite existing files
     #[arg(short, long)]
     force: bool,
-    /// Preserve permissions, timestamps and, when run as root, ownership
+    /// Preserve permissions, ACLs, timestamps and, as far as you may, ownership
     #[arg(short, long)]
     preserve: bool,
     /// Hide the progress bar

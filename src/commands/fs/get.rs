@@ -1,5 +1,6 @@
 //! `boomfs fs get`.
 
+use super::access::Access;
 use super::cat::{self, Stdout};
 use super::copy::{CHUNK, CopyCtx, CopyFlags, temp_name};
 use super::display;
@@ -9,13 +10,19 @@ use crate::errors::usage;
 use crate::options::RemotePath;
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{Attr, Kind};
+use boomfs_fuse_mount::encode_acl;
 use boomfs_io::Open;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
+use rustix::fs::{
+    AtFlags, CWD, Timespec, Timestamps, XattrFlags, lremovexattr, lsetxattr, utimensat,
+};
+use rustix::io::Errno;
 use std::ffi::OsStr;
-use std::fs::{DirBuilder, Permissions};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink,
+};
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args, Debug)]
@@ -51,6 +58,8 @@ pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     for from in from {
         let to = match from.name() {
             Some(name) if into => to.join(OsStr::from_bytes(name)),
+            // The user has named this directory, so it may be a symbolic link.
+            None if into => to.join("."),
             _ => to.clone(),
         };
         get(&ctx, &mut pool, from, to).await;
@@ -84,9 +93,9 @@ async fn get(ctx: &CopyCtx, pool: &mut JobPool, from: RemotePath, to: PathBuf) {
                 )));
                 continue;
             }
-            if pool.take(make_directory(&to)).is_none() {
+            let Some(is_new) = pool.take(make_directory(&to)) else {
                 continue;
-            }
+            };
             let entries = ctx
                 .tree
                 .entries(attr.ino)
@@ -96,7 +105,7 @@ async fn get(ctx: &CopyCtx, pool: &mut JobPool, from: RemotePath, to: PathBuf) {
                 let local = to.join(OsStr::from_bytes(&entry.name));
                 todo.push((from.join(&entry.name), entry.attr, local));
             }
-            finish.push((attr, to));
+            finish.extend((is_new || ctx.preserve).then_some((attr, to)));
             continue;
         }
         let ctx = ctx.clone();
@@ -109,25 +118,37 @@ async fn get(ctx: &CopyCtx, pool: &mut JobPool, from: RemotePath, to: PathBuf) {
     }
     pool.wait_idle().await;
     for (attr, to) in finish.into_iter().rev() {
-        pool.take(set_attributes(ctx, &attr, &to).with_context(|| to.display().to_string()));
+        let set = set_attributes(ctx, &attr, &to, None).await;
+        pool.take(set.with_context(|| to.display().to_string()));
     }
 }
 
-/// Creates a directory that stays private until its contents are copied.
-fn make_directory(to: &Path) -> anyhow::Result<()> {
+/// Creates a directory that stays private until its contents are copied. Returns whether it is new.
+fn make_directory(to: &Path) -> anyhow::Result<bool> {
     match DirBuilder::new().mode(0o700).create(to) {
-        Err(why) if why.kind() == ErrorKind::AlreadyExists && to.is_dir() => Ok(()),
-        made => made.with_context(|| to.display().to_string()),
+        Err(why) if why.kind() == ErrorKind::AlreadyExists => match to.symlink_metadata() {
+            Ok(meta) if meta.is_dir() => Ok(false),
+            _ => bail!(
+                "{}: exists and is not a directory; remove it first",
+                to.display()
+            ),
+        },
+        made => made
+            .map(|()| true)
+            .with_context(|| to.display().to_string()),
     }
 }
 
 async fn get_leaf(ctx: &CopyCtx, attr: &Attr, to: &Path) -> anyhow::Result<()> {
-    if !ctx.force && to.symlink_metadata().is_ok() {
+    let existing = to.symlink_metadata().ok();
+    if !ctx.force && existing.is_some() {
         bail!("the destination exists; use -f to overwrite it");
     }
+    let replaced = existing.filter(std::fs::Metadata::is_file);
+    let replaced = replaced.map(|meta| Access::local(to, &meta)).transpose()?;
     let temp = to.with_file_name(temp_name(ctx.io.random_u64()));
     let copied = match attr.kind {
-        Kind::File => get_file(ctx, attr, &temp).await,
+        Kind::File => get_file(ctx, attr, &temp, replaced.as_ref()).await,
         Kind::Symlink => get_link(ctx, attr, &temp).await,
         other => bail!(
             "skipped: special files cannot be copied (type: {})",
@@ -142,11 +163,31 @@ async fn get_leaf(ctx: &CopyCtx, attr: &Attr, to: &Path) -> anyhow::Result<()> {
     copied
 }
 
-async fn get_file(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
+async fn get_file(
+    ctx: &CopyCtx,
+    attr: &Attr,
+    temp: &Path,
+    replaced: Option<&Access>,
+) -> anyhow::Result<()> {
     ctx.bar.inc_length(attr.size);
     let reader = ctx.tree.client.open_read(attr.ino).await?;
     ctx.tree.client.note_read(attr.ino, None);
-    let file = ctx.io.open(temp, Open::create_new()).await?;
+    // Whoever opened it now could keep reading after its mode has changed.
+    File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(temp)?;
+    let file = ctx
+        .io
+        .open(
+            temp,
+            Open {
+                write: true,
+                ..Open::default()
+            },
+        )
+        .await?;
     let mut offset = 0;
     loop {
         let bytes = reader.read_at(offset, CHUNK).await?;
@@ -158,25 +199,49 @@ async fn get_file(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()>
         offset += length;
         ctx.bar.inc(length);
     }
-    set_attributes(ctx, attr, temp)
+    set_attributes(ctx, attr, temp, replaced).await
 }
 
 async fn get_link(ctx: &CopyCtx, attr: &Attr, temp: &Path) -> anyhow::Result<()> {
     let target = ctx.tree.client.readlink(&ctx.tree.caller, attr.ino).await?;
     symlink(OsStr::from_bytes(&target), temp)?;
-    set_attributes(ctx, attr, temp)
+    set_attributes(ctx, attr, temp, None).await
+}
+
+/// Copies the ACLs, and returns the mode that goes with what the filesystem has stored.
+fn set_acls(access: &Access, is_dir: bool, path: &Path) -> anyhow::Result<u32> {
+    for (name, acl) in access.acls(is_dir) {
+        let set = match acl {
+            Some(acl) => lsetxattr(path, name, &encode_acl(acl), XattrFlags::empty()),
+            None => lremovexattr(path, name),
+        };
+        match set {
+            Ok(()) | Err(Errno::NODATA) => {}
+            Err(Errno::NOTSUP) => return Ok(access.mode_without_acl()),
+            Err(why) => return Err(why).context("cannot set its ACL"),
+        }
+    }
+    Ok(access.mode)
 }
 
 /// Permissions and, with -p, owner and times.
-fn set_attributes(ctx: &CopyCtx, attr: &Attr, path: &Path) -> anyhow::Result<()> {
+async fn set_attributes(
+    ctx: &CopyCtx,
+    attr: &Attr,
+    path: &Path,
+    replaced: Option<&Access>,
+) -> anyhow::Result<()> {
     if ctx.preserve && ctx.tree.caller.uid == 0 {
         lchown(path, Some(attr.uid), Some(attr.gid))?;
+    } else if ctx.preserve {
+        // Only a member of the group may. The permissions depend on the outcome.
+        _ = lchown(path, None, Some(attr.gid));
     }
     if attr.kind != Kind::Symlink {
-        let mode = if ctx.preserve {
-            attr.mode & 0o7777
-        } else {
-            attr.mode & 0o777 & !ctx.umask
+        let access = Access::remote(&ctx.tree, attr).await?;
+        let mode = match ctx.preserve.then(|| path.symlink_metadata()).transpose()? {
+            Some(own) => set_acls(&access.for_owner(own.uid(), own.gid()), own.is_dir(), path)?,
+            None => access.new_mode(ctx, replaced),
         };
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }

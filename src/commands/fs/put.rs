@@ -1,12 +1,13 @@
 //! `boomfs fs put`.
 
+use super::access::{Access, within};
 use super::copy::{CHUNK, CopyCtx, CopyFlags, local_name, temp_name};
 use super::job_pool::JobPool;
 use super::tree::{Tree, at, below};
 use crate::errors::usage;
 use crate::options::RemotePath;
 use anyhow::{Context, anyhow, bail};
-use boomfs_client::{Attr, CreateFile, Ino, Kind, SetAttr, SetTime, errno};
+use boomfs_client::{Attr, CreateFile, Ino, Kind, SetAttr, SetTime, Xattr, errno};
 use boomfs_io::Open;
 use bytes::Bytes;
 use std::fs::{FileType, Metadata};
@@ -33,8 +34,9 @@ struct Target {
 
 /// A directory whose attributes are set after its contents are copied.
 struct PendingDirectory {
-    ino: Ino,
+    attr: Attr,
     meta: Metadata,
+    access: Access,
     shown: RemotePath,
 }
 
@@ -122,7 +124,10 @@ async fn put(ctx: &CopyCtx, pool: &mut JobPool, from: &Path, place: Target) {
                 )));
                 continue;
             }
-            let Some(ino) = pool.take(make_directory(ctx, &meta, &place).await) else {
+            let Some(access) = pool.take(Access::local(&from, &meta)) else {
+                continue;
+            };
+            let Some(attr) = pool.take(make_directory(ctx, &access, &place).await) else {
                 continue;
             };
             let Some(names) = pool.take(names(&from)) else {
@@ -134,7 +139,7 @@ async fn put(ctx: &CopyCtx, pool: &mut JobPool, from: &Path, place: Target) {
                     std::fs::symlink_metadata(&path).with_context(|| path.display().to_string());
                 let name = name.as_bytes().to_vec();
                 let below = Target {
-                    directory: ino,
+                    directory: attr.ino,
                     shown: place.shown.join(&name),
                     name,
                 };
@@ -143,8 +148,9 @@ async fn put(ctx: &CopyCtx, pool: &mut JobPool, from: &Path, place: Target) {
                 }
             }
             finish.push(PendingDirectory {
-                ino,
+                attr,
                 meta,
+                access,
                 shown: place.shown,
             });
             continue;
@@ -155,9 +161,15 @@ async fn put(ctx: &CopyCtx, pool: &mut JobPool, from: &Path, place: Target) {
     }
     pool.wait_idle().await;
     // Deepest first, because a directory's final mode may deny access to its contents.
-    for PendingDirectory { ino, meta, shown } in finish.into_iter().rev() {
+    for PendingDirectory {
+        attr,
+        meta,
+        access,
+        shown,
+    } in finish.into_iter().rev()
+    {
         pool.take(
-            preserve(ctx, ino, &meta)
+            preserve(ctx, &attr, &meta, access)
                 .await
                 .with_context(|| shown.to_string()),
         );
@@ -176,23 +188,28 @@ fn names(directory: &Path) -> anyhow::Result<Vec<std::ffi::OsString>> {
     Ok(names)
 }
 
-async fn make_directory(ctx: &CopyCtx, meta: &Metadata, place: &Target) -> anyhow::Result<Ino> {
+async fn make_directory(ctx: &CopyCtx, access: &Access, place: &Target) -> anyhow::Result<Attr> {
     let at = below(place.directory, &place.name);
     // The directory must stay writable while it is filled.
-    let mode = (meta.mode() & 0o777 & !ctx.umask) | 0o700;
+    let mode = 0o700
+        | if ctx.preserve {
+            0
+        } else {
+            access.new_mode(ctx, None)
+        };
     match ctx.tree.client.mkdir(&ctx.tree.caller, &at, mode).await {
-        Ok(attr) => Ok(attr.ino),
+        Ok(attr) => Ok(attr),
         Err(why) if why.errno() == errno::EEXIST => {
             let there = ctx
                 .tree
                 .client
-                .lookup(&ctx.tree.caller, &at, true)
+                .lookup(&ctx.tree.caller, &at, false)
                 .await
                 .with_context(|| place.shown.to_string())?;
             if there.kind != Kind::Dir {
                 bail!("{}: exists and is not a directory", place.shown);
             }
-            Ok(there.ino)
+            Ok(there)
         }
         Err(why) => Err(why).with_context(|| place.shown.to_string()),
     }
@@ -214,7 +231,8 @@ async fn put_leaf(
             from.display()
         );
     }
-    put_file(ctx, Source::File(from), Some(meta), place).await
+    let access = Access::local(&from, &meta)?;
+    put_file(ctx, Source::File(from), Some((meta, access)), place).await
 }
 
 async fn put_link(
@@ -230,7 +248,7 @@ async fn put_link(
         let attr = client
             .symlink(caller, &temp, target.as_os_str().as_bytes())
             .await?;
-        preserve_link(ctx, attr.ino, meta).await?;
+        preserve_link(ctx, &attr, meta).await?;
         finish(ctx, &temp, place).await
     };
     made.await.with_context(|| place.shown.to_string())
@@ -245,25 +263,30 @@ enum Source {
 async fn put_file(
     ctx: &CopyCtx,
     from: Source,
-    meta: Option<Metadata>,
+    source: Option<(Metadata, Access)>,
     place: &Target,
 ) -> anyhow::Result<()> {
     let (client, caller) = (&ctx.tree.client, &ctx.tree.caller);
-    if !ctx.force
-        && client
-            .lookup(caller, &below(place.directory, &place.name), false)
-            .await
-            .is_ok()
+    let replaced = match client
+        .lookup(caller, &below(place.directory, &place.name), false)
+        .await
     {
-        bail!(
+        Ok(_) if !ctx.force => bail!(
             "{}: the destination exists; use -f to overwrite it",
             place.shown
-        );
-    }
-    if let Some(meta) = &meta {
+        ),
+        Ok(old) if old.kind == Kind::File => Some(Access::remote(&ctx.tree, &old).await?),
+        _ => None,
+    };
+    if let Some((meta, _)) = &source {
         ctx.bar.inc_length(meta.len());
     }
-    let mode = meta.as_ref().map_or(0o666, |meta| meta.mode() & 0o777) & !ctx.umask;
+    let mode = match &source {
+        // It stays private until it has its owner and its ACL.
+        Some(_) if ctx.preserve => 0o600,
+        Some((_, access)) => access.new_mode(ctx, replaced.as_ref()),
+        None => within(0o666 & !ctx.umask, replaced.as_ref()),
+    };
     let temp = below(place.directory, temp_name(ctx.io.random_u64()).as_bytes());
     let file = CreateFile {
         exclusive: true,
@@ -276,8 +299,8 @@ async fn put_file(
         .with_context(|| place.shown.to_string())?;
     let copied = async {
         fill(ctx, from, attr.ino).await?;
-        if let Some(meta) = &meta {
-            preserve(ctx, attr.ino, meta).await?;
+        if let Some((meta, access)) = source {
+            preserve(ctx, &attr, &meta, access).await?;
         }
         finish(ctx, &temp, place).await
     };
@@ -342,14 +365,28 @@ async fn finish(ctx: &CopyCtx, temp: &boomfs_client::At, place: &Target) -> anyh
     Ok(())
 }
 
-/// With -p, copies the owner, mode and timestamps of the source.
-async fn preserve(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+/// With -p, copies the owner, permissions and timestamps of the source.
+async fn preserve(
+    ctx: &CopyCtx,
+    copy: &Attr,
+    meta: &Metadata,
+    access: Access,
+) -> anyhow::Result<()> {
     if !ctx.preserve {
         return Ok(());
     }
-    preserve_owner(ctx, ino, meta).await?;
+    let (ino, (uid, gid)) = (copy.ino, preserve_owner(ctx, copy, meta).await?);
+    let access = access.for_owner(uid, gid);
+    for (name, acl) in access.acls(meta.is_dir()) {
+        if acl.is_some() || copy.extended {
+            let (client, acl) = (&ctx.tree.client, acl.cloned().map(Xattr::Acl));
+            client
+                .set_xattr(&ctx.tree.caller, ino, name, acl, None)
+                .await?;
+        }
+    }
     let set = SetAttr {
-        mode: Some(meta.mode() & 0o7777),
+        mode: Some(access.mode),
         atime: Some(SetTime::At(ns(meta.atime(), meta.atime_nsec()))),
         mtime: Some(SetTime::At(ns(meta.mtime(), meta.mtime_nsec()))),
         ..SetAttr::default()
@@ -362,17 +399,17 @@ async fn preserve(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()
 }
 
 /// The same for a link, which has no permissions.
-async fn preserve_link(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+async fn preserve_link(ctx: &CopyCtx, copy: &Attr, meta: &Metadata) -> anyhow::Result<()> {
     if !ctx.preserve {
         return Ok(());
     }
-    preserve_owner(ctx, ino, meta).await?;
+    preserve_owner(ctx, copy, meta).await?;
     let mtime = Some(SetTime::At(ns(meta.mtime(), meta.mtime_nsec())));
     ctx.tree
         .client
         .setattr(
             &ctx.tree.caller,
-            &at(ino),
+            &at(copy.ino),
             SetAttr {
                 mtime,
                 ..SetAttr::default()
@@ -382,18 +419,29 @@ async fn preserve_link(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Resu
     Ok(())
 }
 
-async fn preserve_owner(ctx: &CopyCtx, ino: Ino, meta: &Metadata) -> anyhow::Result<()> {
+/// Returns the owner and the group that the copy has afterward. Only root can give it away.
+async fn preserve_owner(ctx: &CopyCtx, copy: &Attr, meta: &Metadata) -> anyhow::Result<(u32, u32)> {
     let caller = &ctx.tree.caller;
-    if caller.uid != 0 || (meta.uid() == 0 && meta.gid() == caller.gid) {
-        return Ok(());
-    }
-    let set = SetAttr {
-        uid: Some(meta.uid()),
-        gid: Some(meta.gid()),
-        ..SetAttr::default()
+    let is_member = caller.gid == meta.gid() || caller.groups.contains(&meta.gid());
+    let uid = if caller.uid == 0 {
+        meta.uid()
+    } else {
+        copy.uid
     };
-    ctx.tree.client.setattr(caller, &at(ino), set).await?;
-    Ok(())
+    let gid = if caller.uid == 0 || is_member {
+        meta.gid()
+    } else {
+        copy.gid
+    };
+    if (uid, gid) != (copy.uid, copy.gid) {
+        let set = SetAttr {
+            uid: (uid != copy.uid).then_some(uid),
+            gid: Some(gid),
+            ..SetAttr::default()
+        };
+        ctx.tree.client.setattr(caller, &at(copy.ino), set).await?;
+    }
+    Ok((uid, gid))
 }
 
 fn ns(seconds: i64, nanos: i64) -> i64 {

@@ -95,6 +95,11 @@ impl Args {
         } else {
             command.arg("--data").arg(&cluster.data);
             if let Some(token) = &cluster.auth.token {
+                anyhow::ensure!(
+                    !token.is_for_node(),
+                    "the token is for a {}, not a client; create a client token with `boomfs token mount`",
+                    token.part
+                );
                 command.env(token::VARIABLE, token.to_string());
             }
         }
