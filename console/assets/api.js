@@ -68,6 +68,11 @@ export function signOut() {
   location.reload();
 }
 
+// Signing out in one tab ends the others too.
+addEventListener("storage", ({ key }) => {
+  if ((key === TOKEN_KEY || key === null) && !isSignedIn()) location.reload();
+});
+
 /** @param {string} line JSON whose integers may exceed 2^53. */
 function parse(line) {
   const tagged = line.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) =>

@@ -7,8 +7,8 @@ import { literal } from "./overlog.js";
 
 /** @param {Value} value */
 function field(value) {
-  // A spreadsheet would evaluate text that starts like a formula.
-  const text = typeof value === "string" ? value.replace(/^[=+\-@\t\r]/, "'$&") : literal(value);
+  // A spreadsheet would evaluate text that starts like a formula. Quoting the quote keeps different texts apart.
+  const text = typeof value === "string" ? value.replace(/^[=+\-@'\t\r]/, "'$&") : literal(value);
   // In some locales, a spreadsheet also splits cells at semicolons and tabs.
   return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }

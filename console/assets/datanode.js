@@ -6,11 +6,14 @@ import { fileLink } from "./files.js";
 import { count, printable, size } from "./format.js";
 import { panel, tablePanel, unlessEmpty } from "./panel.js";
 
-/** @import { Value } from "./api.js" */
+/** @import { Row, Value } from "./api.js" */
 /** @import { Context } from "./main.js" */
 
 /** @type {(node: Value) => HTMLElement} */
 export const datanodeLink = (node) => h("a", { href: href("datanode", { node: String(node) }) }, String(node));
+
+/** @type {(row: Row) => HTMLElement} */
+export const replicaBadge = ({ Have, Want }) => badge(`${Have} of ${Want}`, Have ? "warn" : "bad");
 
 /** @param {Context} context */
 export function datanodePage({ feed, parameters }) {
@@ -31,6 +34,10 @@ export function datanodePage({ feed, parameters }) {
     ];
   });
   const details = [
+    tablePanel("Files that depend on it", named("dependent", { node }), [
+      ["File", (row) => fileLink(row.Path), "name"],
+      ["Replicas elsewhere", replicaBadge],
+    ]),
     tablePanel("Disks", named("disks", { node }), [
       ["Disk", (row) => String(row.Disk)],
       ["Capacity", (row) => size(row.Capacity), "numeric"],

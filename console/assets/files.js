@@ -1,6 +1,6 @@
 // The file browser. Directory entries and blocks are paged by key, so a page stays small at any size.
 
-import { accumulate, fetchRows, named } from "./api.js";
+import { accumulate, fetchRows, named, records } from "./api.js";
 import { badge, bar, button, facts, h, href, placeholder, svg } from "./dom.js";
 import { count, fraction, plural, printable, size, time } from "./format.js";
 import { historyCard } from "./history.js";
@@ -92,17 +92,23 @@ function directoryPanels(position) {
   const { path, prefix, from, snapshot } = position;
   /** @type {(id: string) => Query} The totals of a directory include the partitions below it. */
   const ofTree = (id) => queryAt(id, position, true);
-  /** @type {Map<Value, Value>} */
-  let totals = new Map();
+  /** @type {Map<string, Row>} The subdirectories, as the partitions that serve them describe them. */
+  let subdirectories = new Map();
   /** @type {(name: string) => string} */
-  const total = (name) => (totals.has(name) ? size(totals.get(name)) : "");
+  const total = (name) => (subdirectories.has(name) ? size(subdirectories.get(name)?.Bytes) : "");
+  /** @type {(cell: (row: Row) => string | HTMLElement) => (row: Row) => string | HTMLElement} */
+  const attribute = (cell) => (listed) => {
+    // For the top directory of another partition, the listing has only a placeholder.
+    const row = listed.IsPlaceholder ? subdirectories.get(listed.Name) : listed;
+    return row ? cell(row) : "";
+  };
   /** @type {(rows: Row[]) => HTMLElement} */
   const entries = table([
     ["Name", (row) => h("span", "entry", icon(row.Kind), entryLink(position, row.Name)), "name"],
     ["Size", ({ Name, Kind, Size }) => (Kind === "file" ? size(Size) : Kind === "dir" ? total(Name) : Kind), "numeric"],
-    ["Mode", (row) => h("code", {}, row.Permissions), "muted"],
-    ["Owner", owner, "muted"],
-    ["Modified", (row) => time(row.Modified), "muted"],
+    ["Mode", attribute((row) => h("code", {}, row.Permissions)), "muted"],
+    ["Owner", attribute(owner), "muted"],
+    ["Modified", attribute((row) => time(row.Modified)), "muted"],
   ]);
   /** @type {(empty: string) => (rows: Row[]) => Element[]} */
   const ranking = (empty) => (rows) => {
@@ -121,15 +127,15 @@ function directoryPanels(position) {
       ...pager(position, rows[PAGE_ROWS]?.Name),
     ];
   });
-  /** @param {Value[][]} rows */
+  /** @param {Row[]} rows */
   function showSizes(rows) {
-    totals = new Map(rows.map(([name, bytes]) => [name, bytes]));
+    subdirectories = new Map(rows.map((row) => [row.Name, row]));
     entries(shown);
   }
   // The sizes have their own query, so the listing does not fail with them or wait for them.
   const sizes = {
     query: ofTree("sizes"),
-    page: accumulate(({ rows }) => showSizes(rows)),
+    page: accumulate((result) => showSizes(records(result))),
     fail: () => showSizes([]),
   };
   const label = "Names starting with";

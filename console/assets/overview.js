@@ -2,7 +2,7 @@
 
 import { accumulate, named, records, scope } from "./api.js";
 import { Chart } from "./chart.js";
-import { datanodeLink } from "./datanode.js";
+import { datanodeLink, replicaBadge } from "./datanode.js";
 import { badge, bar, button, h, placeholder, update } from "./dom.js";
 import { fileLink } from "./files.js";
 import { count, duration, fraction, plural, printable, size, time } from "./format.js";
@@ -19,14 +19,15 @@ const NEARLY_FULL = 0.9;
 /** The cluster is called healthy only when these have been reported. */
 const REQUIRED_TOPICS = ["capacity", "losses", "namenodes", "datanodes", "other partitions"];
 
-// These outlive the page, so that the history is still there after a visit to another one.
-const charts = {
+const newCharts = () => ({
   activity: new Chart(count),
   namespace: new Chart(count),
   throughput: new Chart((rate) => `${size(rate)}/s`),
   capacity: new Chart(size),
   replication: new Chart(count),
-};
+});
+/** @type {Map<string | undefined, ReturnType<typeof newCharts>>} They outlive the page, and keep their history. */
+const chartsByPartition = new Map();
 
 /** @type {(value: string, caption: string) => HTMLElement} */
 const headline = (value, caption) => h("p", "headline", h("strong", {}, value), h("span", {}, caption));
@@ -40,6 +41,8 @@ function gauge(used, limit, format) {
 
 /** @param {Report} report */
 function chartPanels(report) {
+  const charts = chartsByPartition.get(scope.path) ?? newCharts();
+  chartsByPartition.set(scope.path, charts);
   /** @type {{at: number, commands: Value} | undefined} */
   let before;
   return [
@@ -244,7 +247,7 @@ function detailPanels() {
     ]),
     tablePanel("Files at risk", named("at_risk"), [
       ["File", (row) => fileLink(row.Path), "name"],
-      ["Replicas", (row) => badge(`${row.Have} of ${row.Want}`, row.Have ? "warn" : "bad")],
+      ["Replicas", replicaBadge],
       ["", (row) => button("Why?", () => why(row), "link"), "action"],
     ]),
     tablePanel("Erasure coding", named("erasure"), [
@@ -269,12 +272,14 @@ function detailPanels() {
 
 /** @param {Report} report */
 function partitionPanel(report) {
+  /** @type {Record<string, () => HTMLElement>} The states without a recent report. */
+  const states = { down: () => badge("down", "bad"), unknown: () => badge("not yet known", "info") };
   /** @type {(rows: Row[]) => HTMLElement} */
   const partitions = table([
     ["Path", (row) => fileLink(row.Path)],
-    ["State", ({ State }) => (State === "down" ? badge("down", "bad") : badge("available", "good"))],
-    ["Inodes", (row) => count(row.Inodes), "numeric"],
-    ["Blocks", (row) => count(row.Blocks), "numeric"],
+    ["State", ({ State }) => states[State]?.() ?? badge("available", "good")],
+    ["Inodes", (row) => (row.State in states ? "" : count(row.Inodes)), "numeric"],
+    ["Blocks", (row) => (row.State in states ? "" : count(row.Blocks)), "numeric"],
     ["NameNodes", (row) => printable(row.NameNodes.join(", "))],
   ]);
   const shown = panel("Partitions", named("partitions"), (rows) => {

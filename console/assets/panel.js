@@ -2,11 +2,22 @@
 
 import { accumulate, records } from "./api.js";
 import { failure, h, href, placeholder, update } from "./dom.js";
+import { duration } from "./format.js";
 import { table } from "./table.js";
 
 /** @import { Consumer, Query, Row } from "./api.js" */
 /** @import { Column } from "./table.js" */
 /** @typedef {Consumer & {element: HTMLElement}} Panel */
+
+/** A panel says how old its rows are from this age on. */
+const OLD_SECONDS = 4;
+
+setInterval(() => {
+  for (const label of document.querySelectorAll("time.age")) {
+    const seconds = Math.floor((Date.now() - Date.parse(label.getAttribute("datetime") ?? "")) / 1000);
+    label.textContent = seconds >= OLD_SECONDS ? `${duration(seconds)} old` : "";
+  }
+}, 1000);
 
 /** @param {Query} query */
 export function editorLink({ text, mode, order = [], limit }) {
@@ -23,10 +34,15 @@ export function editorLink({ text, mode, order = [], limit }) {
 export function panel(title, query, render) {
   const link = h("a", { className: "source", href: editorLink(query), title: query.text }, "Query");
   const body = h("div", "content", placeholder("Loading\u2026"));
+  const age = h("time", "age muted");
+  const header = h("header", {}, h("h2", {}, title), age, link);
   return {
     query,
-    element: h("section", { className: "card", ariaLabel: title }, h("header", {}, h("h2", {}, title), link), body),
-    page: accumulate((result) => update(body, ...render(records(result)))),
+    element: h("section", { className: "card", ariaLabel: title }, header, body),
+    page: accumulate((result) => {
+      if (query.mode === "poll") Object.assign(age, { dateTime: new Date().toISOString(), textContent: "" });
+      update(body, ...render(records(result)));
+    }),
     fail(message, retrying) {
       if (!retrying) update(body, failure(message));
     },
@@ -47,7 +63,7 @@ export function tablePanel(title, query, columns) {
 }
 
 /**
- * Shows a panel only while its query has rows.
+ * Shows a panel only while its query has rows, or has failed for good.
  * @param {Panel} shown
  * @returns {Panel}
  */
@@ -61,5 +77,10 @@ export function unlessEmpty(shown) {
     shown.page(page);
     toggle(page);
   };
-  return { ...shown, page };
+  /** @type {Panel["fail"]} */
+  const fail = (message, retrying) => {
+    shown.fail(message, retrying);
+    shown.element.hidden &&= retrying;
+  };
+  return { ...shown, page, fail };
 }

@@ -55,6 +55,14 @@ class Cluster:
         self.run(f"partition add /{name} {node.address} {self.find}")
         return node
 
+    def add_leader(self) -> None:
+        """Adds a second NameNode to the root partition, and makes it the leader."""
+        node = self.start(
+            f"namenode --data nn2 --listen 127.0.0.1:0 --join {self.namenode.address}"
+        )
+        self.run(f"namenode add {node.address} {self.find}")
+        self.run(f"namenode transfer 2 {self.find}")
+
     def run(self, command: str) -> None:
         subprocess.run(
             [BINARY, *command.split()],

@@ -1,8 +1,10 @@
 """Drives the console in headless Chromium. Screenshots go to target/screenshots."""
 
 import os
+import re
 import shutil
 import signal
+import subprocess
 import time
 import unittest
 from contextlib import ExitStack
@@ -27,8 +29,9 @@ class BrowserTest(unittest.TestCase):
         # Blocks of 64 KiB are too short for an erasure code.
         block_size = "1M" if "erasure" in self.id() else "64K"
         self.cluster = Cluster(self.enterContext(ExitStack()), block_size)
-        self.page = self.browser.new_page(viewport={"width": 1360, "height": 860})
-        self.addCleanup(self.page.close)
+        context = self.browser.new_context(viewport={"width": 1360, "height": 860})
+        self.addCleanup(context.close)
+        self.page = context.new_page()
         self.proof = self.page.get_by_role("dialog", name="Proof")
         self.errors: list[str] = []
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
@@ -172,22 +175,107 @@ class BrowserTest(unittest.TestCase):
         history.get_by_role("button", name="Show history").click()
         expect(history.get_by_role("row", name="delete")).to_contain_text("root")
 
+    def test_the_history_covers_earlier_files_and_directories(self) -> None:
+        root = self.cluster.root
+        self.cluster.run(f"changes enable {self.cluster.find}")
+        script = "mkdir a; echo 1 >a/f; mv a b; rm b/f; echo 2 >b/f; sed -i s/2/3/ b/f"
+        subprocess.run(["sh", "-ec", script], cwd=root, check=True)
+        self.follow("Files")
+        history = self.panel("History")
+        for name, kind in [("b", "directory"), ("f", "file")]:
+            self.follow(name)
+            expect(self.panel("Attributes")).to_contain_text(f"Type{kind}")
+            history.get_by_role("button", name="Show history").click()
+            expect(history.get_by_role("row", name="delete /b/f")).to_have_count(2)
+            expect(history.get_by_role("row", name="rename /b/sed")).to_have_count(1)
+            expect(history.get_by_role("row", name="rename /a /b")).to_have_count(1)
+
+    def test_lost_files_come_first_and_name_their_datanode(self) -> None:
+        root, find = self.cluster.root, self.cluster.find
+        for number in range(30):
+            (root / f"a{number}").write_text("three replicas")
+        (root / "z").write_text("one replica")
+        self.cluster.run(f"fs {find} setrep 1 /z")
+        self.follow("Files")
+        self.follow("z")
+        expect(self.panel("Blocks")).to_contain_text("1 of 1")
+        holder = self.panel("Blocks").inner_text()
+        victim = next(n for n in self.cluster.datanodes if n.address in holder)
+        with (root / "a-open").open("wb", buffering=0) as file:
+            file.write(b"still open")
+            os.fsync(file)
+            self.follow("Cluster")
+            victim.process.kill()
+            first = [re.compile(r"/z\s*0 of 1"), re.compile(r"/a-open\s*2 of 3")]
+            for title in ("Files at risk", "Files that depend on it"):
+                rows = self.panel(title).locator("tbody tr")
+                expect(rows).to_have_count(20)
+                expect(rows.nth(0)).to_contain_text(first[0])
+                expect(rows.nth(1)).to_contain_text(first[1])
+                self.screenshot(title)
+                if title == "Files at risk":
+                    row = self.panel("DataNodes").get_by_role("row", name="dead")
+                    row.get_by_role("link").click()
+
+    def test_each_partition_shows_its_own_state(self) -> None:
+        self.cluster.add_partition("logs")
+        logs = self.cluster.root / "logs"
+        for number in range(50):
+            (logs / str(number)).mkdir()
+        os.chown(logs, 4321, 4322)
+        logs.chmod(0o710)
+        os.utime(logs, (1_000_000_000, 1_000_000_000))
+        scale = self.panel("Namespace").locator(".scale")
+        menu = self.page.get_by_label("Partition", exact=True)
+        menu.select_option("/logs")
+        expect(scale).to_have_text("60")
+        menu.select_option("/")
+        expect(scale).to_have_text(re.compile(r"^\d$"))
+
+        # A new leader has no report of the partition yet.
+        self.page.evaluate(
+            """() => new MutationObserver(() => {
+                if (document.body.innerText.includes("partition down")) console.log("down");
+            }).observe(document.body, { subtree: true, childList: true })"""
+        )
+        self.cluster.add_leader()
+        expect(self.page.get_by_role("status")).to_have_text("Leader: NameNode 2")
+        expect(self.panel("Partitions")).to_contain_text("available")
+
+        self.follow("Files")
+        row = self.panel("Entries").get_by_role("row", name="logs")
+        expect(row).to_contain_text(re.compile(r"0710\s*4321:4322\s*2001-09-0"))
+
+    def test_old_numbers_say_so_and_signing_out_ends_other_tabs(self) -> None:
+        age, namenode = self.panel("Namespace").locator(".age"), self.cluster.namenode
+        expect(self.panel("Namespace")).to_contain_text("files and directories")
+        namenode.process.send_signal(signal.SIGSTOP)
+        expect(age).to_contain_text("s old")
+        namenode.process.send_signal(signal.SIGCONT)
+        expect(age).to_have_text("")
+        other = self.page.context.new_page()
+        other.goto(namenode.url)
+        other.get_by_role("button", name="Sign out").click()
+        expect(self.page.get_by_label("Token")).to_be_visible()
+
     def test_the_treemap_has_areas_in_proportion_to_sizes(self) -> None:
         sizes = {"a/f": 5000, "b/c/f": 2500, "d/f": 1000, "e/f": 500, "top": 1000}
         for path, size in sizes.items():
             (self.cluster.root / path).parent.mkdir(parents=True, exist_ok=True)
             (self.cluster.root / path).write_bytes(bytes(size))
+        with (self.cluster.root / "sparse").open("wb") as file:
+            file.truncate(1 << 40)
         self.follow("Files")
         expect(self.panel("Space usage")).to_contain_text("9.8 KiB")
         tiles = self.panel("Space map").locator(".treemap > *")
-        expect(tiles.locator("span.muted")).to_have_text(
-            ["4.9 KiB", "2.4 KiB", "1000 B", "500 B", "1000 B"]
+        expect(tiles).to_have_text(
+            ["a4.9 KiB", "b2.4 KiB", "d1000 B", "top1000 B", "e500 B"]
         )
         shares = tiles.evaluate_all(
             """tiles => tiles.map(tile => tile.offsetWidth * tile.offsetHeight
                 / tile.parentNode.offsetWidth / tile.parentNode.offsetHeight)"""
         )
-        for share, size in zip(shares, sizes.values(), strict=True):
+        for share, size in zip(shares, sorted(sizes.values())[::-1], strict=True):
             self.assertAlmostEqual(share, size / 10_000, delta=0.01)
         self.screenshot("treemap")
         tiles.nth(1).click()
@@ -319,15 +407,15 @@ class BrowserTest(unittest.TestCase):
         paths.first.get_by_role("button", name="Why?").click()
         expect(self.proof).to_contain_text("derived")
         self.page.keyboard.press("Escape")
-        results = self.run_query(
-            "? n(Bytes: sum<S>, Text: '=1;2') :- file(_, _, S), S != 0644;"
-        )
+        text = "? n(Bytes: sum<S>, Text: '=1;2', Quoted: \"'=1\") :- file(_, _, S), S != 0644;"
+        expect(self.run_query(text).get_by_role("alert")).to_contain_text("0o644")
+        results = self.run_query(f"allow_error('mode'); {text}")
         expect(results.locator("tbody td").first).to_have_text("13 B")
-        expect(results.get_by_role("alert")).to_contain_text("0o644")
         with self.page.expect_download() as download:
             results.get_by_role("button", name="Download CSV").click()
         self.assertEqual(
-            download.value.path().read_bytes(), b'Bytes,Text\r\n13,"\'=1;2"\r\n'
+            download.value.path().read_bytes(),
+            b"Bytes,Text,Quoted\r\n13,\"'=1;2\",''=1\r\n",
         )
         self.follow("Files")
         expect(self.panel("Largest subdirectories")).to_contain_text("1 file, 10 B")
