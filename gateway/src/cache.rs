@@ -53,6 +53,10 @@ impl<K: Ord, V: Clone> Cache<K, V> {
         Ok(value)
     }
 
+    pub fn clear(&self) {
+        self.entries().clear();
+    }
+
     pub fn forget(&self, key: &K) {
         self.entries().remove(key);
     }

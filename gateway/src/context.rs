@@ -7,11 +7,10 @@ use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::topology::Topology;
 use crate::writers::Writers;
-use boomfs_client::{Answer, Caller, Client, Ino, ReadOp, errno};
+use boomfs_client::{Answer, Caller, Client, Ino, Name, ReadOp, errno};
 use boomfs_io::{Io, TaskThread, watch};
 use boomfs_wire::GatewayInfo;
-use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{RwLock, Semaphore};
@@ -39,12 +38,15 @@ pub struct Context {
     pub safe_mode: Cache<(), bool>,
     /// The snapshottable directories of each partition.
     pub snapshottable: Cache<u32, Arc<BTreeSet<Ino>>>,
+    /// The ID of the storage policy that a directory has or inherits, by its path.
+    pub storage_policies: Cache<Vec<Name>, Option<u32>>,
+    /// The storage class of each DataNode that has one, while the cluster has that many DataNodes.
+    pub storage_classes: Cache<usize, Arc<BTreeMap<u64, String>>>,
     /// One permit for each piece that all transfers together may fetch ahead.
     pub readahead: Arc<Semaphore>,
     pub metrics: Arc<Metrics>,
     /// Where the gateway serves WebHDFS, if it does.
     pub webhdfs_url: OnceLock<String>,
-    pub redirects_reads: AtomicBool,
     /// Each WebHDFS upload holds this for reading until it has closed its file.
     pub uploads: RwLock<()>,
     pub is_stopping: watch::Sender<bool>,

@@ -2,10 +2,12 @@
 
 pub mod acl;
 pub mod attributes;
+mod batched_listing;
 mod call;
 pub mod cluster;
 pub mod concat;
 pub mod delegation;
+mod diff_listing;
 mod diff_report;
 pub mod directories;
 mod entries;
@@ -13,12 +15,14 @@ mod links;
 pub mod listing;
 pub mod locations;
 pub mod namespace;
+mod open_files;
 mod paths;
 pub mod pipelines;
 pub mod policies;
 pub mod rename;
 pub mod snapshot_diff;
 mod snapshot_dirs;
+mod snapshot_usage;
 pub mod snapshots;
 pub mod status;
 pub mod usage;
@@ -77,6 +81,7 @@ pub fn dispatch<'a>(
             let request = frame::take(&mut arguments)?;
             Box::pin(async move { listing::encoded(call, &request).await })
         }
+        "getBatchedListing" => run!(batched_listing::page),
         "getPreferredBlockSize" => run!(status::block_size),
         "checkAccess" => run!(status::check_access),
         "getBlockLocations" => run!(locations::block_locations),
@@ -124,6 +129,7 @@ pub fn dispatch<'a>(
         "getDatanodeReport" => run!(cluster::datanode_report),
         "setSafeMode" => run!(cluster::safe_mode),
         "listCorruptFileBlocks" => run!(cluster::corrupt_files),
+        "listOpenFiles" => run!(open_files::page),
         "getEnclosingRoot" => run!(cluster::enclosing_root),
 
         "allowSnapshot" => run!(snapshots::allow, true),
@@ -132,6 +138,7 @@ pub fn dispatch<'a>(
         "deleteSnapshot" => run!(snapshots::delete),
         "renameSnapshot" => run!(snapshots::rename),
         "getSnapshotDiffReport" => run!(snapshot_diff::diff),
+        "getSnapshotDiffReportListing" => run!(diff_listing::listing),
         "getSnapshotListing" => run!(snapshots::list),
         "getSnapshottableDirListing" => run!(snapshots::snapshottable),
 

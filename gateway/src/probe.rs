@@ -237,7 +237,7 @@ impl Probe {
         let request = namenode::Rename {
             from: from.to_owned(),
             to: to.to_owned(),
-            overwrite: false,
+            ..namenode::Rename::default()
         };
         Ok(self.call::<Flag>("rename", &request).await?.value)
     }

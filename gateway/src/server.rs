@@ -113,10 +113,11 @@ impl Gateway {
             peers: Peers::new(),
             safe_mode: Cache::new(SAFE_MODE_DELAY),
             snapshottable: Cache::new(REFRESH),
+            storage_policies: Cache::new(REFRESH),
+            storage_classes: Cache::new(10 * REFRESH),
             readahead: Arc::new(Semaphore::new(READAHEAD)),
             metrics: Arc::default(),
             webhdfs_url: OnceLock::new(),
-            redirects_reads: false.into(),
             uploads: RwLock::new(()),
             is_stopping: watch::Sender::new(false),
             io,
@@ -160,11 +161,6 @@ impl Gateway {
     pub fn webhdfs(&self, url: &str) -> axum::Router {
         self.context.webhdfs_url.get_or_init(|| url.to_owned());
         webhdfs::routes(Arc::clone(&self.context))
-    }
-
-    /// Whether WebHDFS answers `OPEN` and `GETFILECHECKSUM` with a redirect, as HDFS does. Off by default.
-    pub fn redirect_webhdfs_reads(&self, on: bool) {
-        self.context.redirects_reads.store(on, Ordering::Relaxed);
     }
 
     /// Its counters.

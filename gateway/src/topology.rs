@@ -21,6 +21,13 @@ pub struct Topology {
     sites: BTreeMap<NodeId, Site>,
 }
 
+const REPLICA_PREFIX: &str = "datanode-";
+
+/// The DataNode that a location from [`Topology::replica`] stands for.
+pub fn node_of(location: &Datanode) -> Option<u64> {
+    location.id.uuid.strip_prefix(REPLICA_PREFIX)?.parse().ok()
+}
+
 fn datanode(gateway: &GatewayInfo, uuid: String, host: &str, rack: &str) -> Datanode {
     let (ip, port) = address::split(&gateway.addr);
     let port = port.and_then(|port| port.parse().ok()).unwrap_or(0);
@@ -64,6 +71,10 @@ impl Topology {
             }
         }
         self
+    }
+
+    pub fn datanodes(&self) -> usize {
+        self.sites.len()
     }
 
     /// The DataNodes on a host.
@@ -154,7 +165,12 @@ impl Topology {
         let gateway = candidates.get(seed % candidates.len())?;
         Some((
             is_near,
-            datanode(gateway, format!("datanode-{node}"), &site.host, &site.rack),
+            datanode(
+                gateway,
+                format!("{REPLICA_PREFIX}{node}"),
+                &site.host,
+                &site.rack,
+            ),
         ))
     }
 

@@ -9,7 +9,7 @@ import unittest
 from contextlib import ExitStack
 from pathlib import Path
 
-from clusters import Boomfs, Hdfs, Processes
+from clusters import BINARY, Boomfs, Hdfs, Processes
 
 HERE = Path(__file__).resolve().parent
 
@@ -40,6 +40,17 @@ class SameAsHdfs(unittest.TestCase):
         with ExitStack() as cleanup:
             cluster = Boomfs(cleanup, 1, 2, "--hdfs-auth=simple")
             self.assertEqual(expected, transcript(cluster))
+
+
+class NewerCalls(unittest.TestCase):
+    def test_policies_listings_trash_and_snapshots(self) -> None:
+        with ExitStack() as cleanup:
+            options = ["--hdfs-auth=simple", "--webhdfs=127.0.0.1:0"]
+            cluster = Boomfs(cleanup, 1, 1, *options)
+            ssd = ["--data=ssd", "--listen=127.0.0.1:0", "--class=ssd", cluster.find]
+            cluster.start("ssd", BINARY, "datanode", *ssd)
+            web = cluster.announced("gw0", "webhdfs").split("/")[2]
+            self.assertEqual(cluster.java(HERE / "Calls.java", web), "done\n")
 
 
 if __name__ == "__main__":

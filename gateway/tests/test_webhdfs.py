@@ -198,11 +198,11 @@ class WebHdfs(unittest.TestCase):
         self.addCleanup(self.cluster.kill, name)
         return self.cluster.announced(name, "webhdfs")
 
-    def test_reads_are_redirected_on_request_with_the_scheme_of_a_proxy(self) -> None:
+    def test_reads_are_redirected_with_the_scheme_of_a_proxy(self) -> None:
         self.call("PUT", "/redirected", "CREATE", b"text")
-        self.assertEqual(self.call("GET", "/redirected", "OPEN").history, [])
-        url = self.start_gateway("redirecting", "--webhdfs-redirect-reads")
-        url += f"/redirected?op=OPEN&delegation={self.token}"
+        checksum = self.call("GET", "/redirected", "GETFILECHECKSUM")
+        self.assertEqual((checksum.status_code, len(checksum.history)), (200, 1))
+        url = f"{self.url}/webhdfs/v1/redirected?op=OPEN&delegation={self.token}"
         reply = requests.get(url, timeout=60)
         self.assertEqual((reply.text, len(reply.history)), ("text", 1))
         for header, value, scheme in [
@@ -214,6 +214,15 @@ class WebHdfs(unittest.TestCase):
                 url, headers={header: value}, allow_redirects=False, timeout=60
             )
             self.assertEqual(reply.headers["Location"].split(":")[0], scheme)
+
+    def test_a_quota_must_not_be_negative(self) -> None:
+        self.call("PUT", "/limited", "MKDIRS")
+        self.call("PUT", "/limited", "SETQUOTA", namespacequota=5)
+        for name, value in [("namespacequota", -2), ("storagespacequota", -7)]:
+            refused = self.call("PUT", "/limited", "SETQUOTA", **{name: value})
+            self.assert_fails(refused, 400, "IllegalArgumentException")
+        usage = self.call("GET", "/limited", "GETQUOTAUSAGE").json()["QuotaUsage"]
+        self.assertEqual(usage["quota"], 5)
 
     def test_a_gateway_that_stops_closes_the_files_of_its_uploads(self) -> None:
         host = self.start_gateway("stopped").split("/")[2]

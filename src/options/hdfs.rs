@@ -60,9 +60,6 @@ pub struct WebHdfs {
     /// PEM private key for WebHDFS [default: the file of --webhdfs-cert]
     #[arg(long, value_name = "FILE", requires = "webhdfs_cert")]
     webhdfs_key: Option<PathBuf>,
-    /// Answer WebHDFS reads with a redirect, as HDFS does. PyHDFS needs this; curl then needs -L
-    #[arg(long, requires = "webhdfs")]
-    webhdfs_redirect_reads: bool,
 }
 
 impl WebHdfs {
@@ -80,7 +77,6 @@ impl WebHdfs {
         let Some(listen) = &self.webhdfs else {
             return Ok(None);
         };
-        gateway.redirect_webhdfs_reads(self.webhdfs_redirect_reads);
         let mut config = boomfs_console::Config::new(listen.clone(), data.join("webhdfs"));
         config.host_name = host::name();
         config.certificate = self.webhdfs_cert.clone().map(|chain| Certificate {

@@ -101,7 +101,7 @@ pub async fn safe_mode(call: &Call<'_>, action: &Number) -> Result<Flag> {
     })
 }
 
-async fn absolute(call: &Call<'_>, path: &str) -> Result<Vec<u8>> {
+pub(super) async fn absolute(call: &Call<'_>, path: &str) -> Result<Vec<u8>> {
     Ok([b"/", &call.at(path).await?.path.join(&b'/')[..]].concat())
 }
 

@@ -2,8 +2,8 @@
 
 use super::call::Call;
 use super::entries::{self, Entries};
-use super::snapshot_dirs;
 use super::status::{Owners, SNAPSHOT_ENABLED, complete, fill, is_incomplete};
+use super::{policies, snapshot_dirs};
 use crate::exception::{Exception, Result, found};
 use crate::names;
 use crate::proto::listing::Listing;
@@ -25,6 +25,8 @@ const CONCURRENT: usize = 64;
 pub struct Page {
     entries: Entries,
     owners: Owners,
+    /// The storage policy of the entries that have none of their own.
+    policy: Option<u32>,
     /// The entries that needed further requests, by position.
     completed: BTreeMap<usize, FileStatus>,
     pub has_more: bool,
@@ -53,6 +55,8 @@ impl Page {
         if dir.is_in_snapshot() {
             page.set_times(&Box::pin(snapshot_dirs::times(call, &request.path)).await?);
         }
+        page.policy =
+            policies::of_directory(call.context, &call.at(&request.path).await?.path).await?;
         page.prepare(call, dir, request.with_locations).await?;
         Ok(Some(page))
     }
@@ -98,6 +102,7 @@ impl Page {
                 };
                 let mut status = FileStatus {
                     flags,
+                    storage_policy: self.policy,
                     ..FileStatus::default()
                 };
                 self.owners.fill(&mut status, attr);
@@ -125,6 +130,7 @@ impl Page {
     /// Visits the entries in order.
     pub fn for_each(self, mut visit: impl FnMut(&FileStatus)) {
         let (mut plain, mut last_owner) = (FileStatus::default(), None);
+        plain.storage_policy = self.policy;
         for (position, (name, attr)) in self.entries.list.iter().enumerate() {
             visit(self.completed.get(&position).unwrap_or_else(|| {
                 if is_new_owner(&mut last_owner, attr) {

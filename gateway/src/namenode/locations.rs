@@ -1,8 +1,11 @@
 //! Block locations for readers.
 
 use super::call::Call;
+use super::policies;
 use crate::exception::Result;
-use crate::proto::namenode::{Block, GetBlockLocations, LocatedBlocks, LocationsReply};
+use crate::proto::namenode::{
+    Block, GetBlockLocations, LocatedBlock, LocatedBlocks, LocationsReply,
+};
 use crate::proto::rpc::Token;
 use crate::reading::Version;
 use boomfs_client::{Answer, Attr, Caller, Error, Kind, ReadOp};
@@ -75,6 +78,7 @@ pub async fn locate(
             }
         }
     }
+    let storage_type = Box::pin(policies::storage_types(call.context)).await;
     let topology = call.context.topology();
     let located = |start: u64| {
         let nodes = replicas.get(&start).map_or(&[][..], Vec::as_slice);
@@ -84,8 +88,11 @@ pub async fn locate(
             contents: attr.contents,
             rewrites,
         };
-        Block::for_reader(version, start..size.min(start.saturating_add(block_size)))
-            .located(nodes, token.clone())
+        let block = Block::for_reader(version, start..size.min(start.saturating_add(block_size)));
+        LocatedBlock {
+            storage_types: nodes.iter().map(&storage_type).collect(),
+            ..block.located(nodes, token.clone())
+        }
     };
     Ok(LocatedBlocks {
         length: size,

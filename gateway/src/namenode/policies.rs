@@ -1,9 +1,16 @@
 //! Storage policies. They are stored and inherited as in HDFS, and `rules/blocks/classes.olg` places blocks by them.
 
-use super::call::Call;
-use crate::exception::{Exception, Result, class};
-use crate::proto::namenode::{DISK, PathAndText, Policies, StoragePolicy, StorageTypes, Text};
-use boomfs_client::{Caller, Name, Op, Xattr};
+use super::call::{Call, attr_of};
+use super::paths::query_paths;
+use crate::context::Context;
+use crate::exception::{Exception, Result, class, found};
+use crate::proto::namenode::{
+    DISK, Datanode, PathAndText, Policies, StoragePolicy, StorageTypes, Text,
+};
+use crate::topology::node_of;
+use boomfs_client::{At, Attr, Caller, Ino, Name, Op, Xattr};
+use boomfs_io::Boxed;
+use std::sync::Arc;
 
 const ATTRIBUTE: &str = "trusted.hdfs.storage_policy";
 const SSD: i32 = 2;
@@ -13,7 +20,7 @@ const RAM_DISK: i32 = 4;
 pub const TYPE_NAMES: [&str; 4] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK"];
 
 /// The ID, name and storage types of a policy.
-type Policy = (u32, &'static str, &'static [i32]);
+pub(super) type Policy = (u32, &'static str, &'static [i32]);
 const DEFAULT: Policy = (7, "HOT", &[DISK]);
 const POLICIES: [Policy; 6] = [
     (2, "COLD", &[ARCHIVE]),
@@ -51,6 +58,68 @@ pub(super) fn own(xattrs: &[(Name, Xattr)]) -> Option<Policy> {
     })
 }
 
+/// The ID of the policy that a directory has or inherits. A change elsewhere takes up to a second to be seen.
+pub(super) fn of_directory<'a>(
+    context: &'a Context,
+    path: &'a [Name],
+) -> Boxed<'a, Result<Option<u32>>> {
+    let load = move || async move {
+        let (reader, root) = (&context.reader, &Caller::CHECKED);
+        let at = At {
+            base: Ino::ROOT,
+            path: path.to_vec(),
+        };
+        let set = async {
+            let attr = reader.lookup(root, &at, true).await?;
+            Ok(match attr.extended {
+                true => own(&reader.xattrs(root, attr.ino).await?),
+                false => None,
+            })
+        };
+        match (found(set.await)?.flatten(), path.split_last()) {
+            (Some((id, ..)), _) => Ok(Some(id)),
+            (None, Some((_, parent))) => of_directory(context, parent).await,
+            (None, None) => Ok(None),
+        }
+    };
+    Box::pin(
+        context
+            .storage_policies
+            .get(&context.io, path.to_vec(), load),
+    )
+}
+
+/// The ID of the policy that a path inherits from the directories above it.
+pub(super) async fn inherited(call: &Call<'_>, path: &str) -> Result<Option<u32>> {
+    match call.at(path).await?.path.split_last() {
+        Some((_, parent)) => of_directory(call.context, parent).await,
+        None => Ok(None),
+    }
+}
+
+/// A function that gives the storage type of a block's location. A read does not fail for the lack of it.
+pub(super) async fn storage_types(context: &Context) -> impl Fn(&Datanode) -> i32 + use<> {
+    let load = || async {
+        let root = context.reader.select(0).await?;
+        let rows = query_paths(&root, "? datanode_class(Node, Class);", u64::MAX).await?;
+        let class =
+            |(node, class): (u64, Vec<u8>)| (node, String::from_utf8_lossy(&class).into_owned());
+        Ok(Arc::new(rows.into_iter().map(class).collect()))
+    };
+    let classes = context
+        .storage_classes
+        .get(&context.io, context.topology().datanodes(), load);
+    let classes = classes.await.unwrap_or_default();
+    move |location| match node_of(location)
+        .and_then(|node| classes.get(&node))
+        .map(String::as_str)
+    {
+        Some("ssd") => SSD,
+        Some("archive") => ARCHIVE,
+        _ => DISK,
+    }
+}
+
 pub async fn all(_: &Call<'_>, (): &()) -> Result<Policies> {
     Ok(message(&POLICIES))
 }
@@ -74,28 +143,40 @@ pub async fn get(call: &Call<'_>, Text { text: path }: &Text) -> Result<Policies
 async fn store(call: &Call<'_>, path: &str, policy: Option<Policy>) -> Result<()> {
     let ino = call.resolve(path).await?.ino;
     call.check_access(path, ino, 0o2).await?;
+    write(call, 0, path, ino, policy).await.map(drop)
+}
+
+/// Sets or removes the policy of an inode, as one step of a call.
+pub(super) async fn write(
+    call: &Call<'_>,
+    step: u32,
+    path: &str,
+    ino: Ino,
+    policy: Option<Policy>,
+) -> Result<Attr> {
     let op = Op::SetXattr {
         ino,
         name: ATTRIBUTE.into(),
         value: policy.map(|(_, name, _)| Xattr::Bytes(name.into())),
         there: None,
     };
-    call.step_as(&Caller::CHECKED, 0, path, op).await.map(drop)
+    let answer = call.step_as(&Caller::CHECKED, step, path, op).await;
+    call.context.storage_policies.clear();
+    attr_of(answer?)
 }
 
-pub async fn set(call: &Call<'_>, PathAndText { path, text: name }: &PathAndText) -> Result<()> {
-    let unknown = || {
+/// The policy that a client has named.
+pub(super) fn parse(name: &str) -> Result<Policy> {
+    named(name.as_bytes()).ok_or_else(|| {
         let known = POLICIES.map(|(_, name, _)| name).join(", ");
         let why =
             format!("Cannot find a block policy with the name {name}; it must be one of {known}");
         Exception::new(class::ILLEGAL_ARGUMENT, why)
-    };
-    store(
-        call,
-        path,
-        Some(named(name.as_bytes()).ok_or_else(unknown)?),
-    )
-    .await
+    })
+}
+
+pub async fn set(call: &Call<'_>, PathAndText { path, text: name }: &PathAndText) -> Result<()> {
+    store(call, path, Some(parse(name)?)).await
 }
 
 pub async fn unset(call: &Call<'_>, path: &Text) -> Result<()> {

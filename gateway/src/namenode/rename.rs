@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::paths::{check_new_name, split};
 use super::usage;
-use crate::exception::{Exception, Result, class};
+use crate::exception::{Exception, Result, class, found};
 use crate::proto::namenode::{Flag, Rename};
 use boomfs_client::{Answer, Kind, Op, errno};
 
@@ -64,6 +64,7 @@ pub async fn rename2(
         from,
         to,
         overwrite,
+        to_trash,
     }: &Rename,
 ) -> Result<()> {
     if call.at(from).await? == call.at(to).await? {
@@ -72,6 +73,18 @@ pub async fn rename2(
             class::EXISTS,
             format!("The source {from} and destination {to} are the same"),
         ));
+    }
+    // The trash is emptied with other permissions, so this must be allowed as a recursive delete would be.
+    if *to_trash
+        && !call.user.is_superuser
+        && let Some(source) = found(call.lookup(from, false).await)?
+        && source.kind == Kind::Dir
+    {
+        let checked = call
+            .context
+            .reader
+            .check_removable(call.caller(), source.ino);
+        call.about(from, Box::pin(checked).await)?;
     }
     match move_name(call, from, to, *overwrite).await {
         Err(error) if matches!(error.errno, errno::ENOTDIR | errno::EEXIST) => {

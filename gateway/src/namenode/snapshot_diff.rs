@@ -60,8 +60,7 @@ async fn paths(partition: &Client, text: &str) -> Result<Vec<(u64, String, Strin
 async fn may_list(call: &Call<'_>, partition: &Client, compare: &str, top: &str) -> Result<bool> {
     let Caller { uid, gid, groups } = call.caller();
     let denied = format!(
-        "{compare} listed(Id, Above, substr(Path, 0, size(Path) - size(Rest))) :- \
-         walked_path(Id, Dir, Path), touched_walk(Id, Dir, Above, Rest); \
+        "{compare} listed(Id, Dir, Path) :- walked_path(Id, Dir, Path); \
          listed(Id, Ino, Path) :- lone_entry(Id, _, Ino, Path); \
          ? r(0, Path, \"\") :- listed(Id, Ino, Path), version_at(Id, Ino, inode_version(Attr, _, _, Xattrs)), \
          attributes(Kind: dir) := Attr, version_denies(caller({uid}, {gid}, {groups:?}), 5, Attr, Xattrs);"
@@ -72,11 +71,16 @@ async fn may_list(call: &Call<'_>, partition: &Client, compare: &str, top: &str)
         .all(|(_, path, _)| below(top, path).or(below(path, top)).is_none()))
 }
 
-async fn entries(call: &Call<'_>, request: &TwoSnapshots) -> Result<Vec<Entry>> {
+/// The entries, and whether the request names the newer snapshot first. They follow that order only with `may_reverse`.
+pub(super) async fn entries(
+    call: &Call<'_>,
+    request: &TwoSnapshots,
+    may_reverse: bool,
+) -> Result<(Vec<Entry>, bool)> {
     let (path, (dir, [first, second], top)) = (&request.path, find(call, request).await?);
     // A query cannot compare the present with itself.
     if first == second {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), false));
     }
     let partition = call.context.reader.select_inode(dir).await?;
     let compare = format!(
@@ -104,10 +108,8 @@ async fn entries(call: &Call<'_>, request: &TwoSnapshots) -> Result<Vec<Entry>> 
         );
         Exception::new(class::SNAPSHOT, why)
     };
-    Ok(changes
-        .within(&top)
-        .ok_or_else(moved)?
-        .report(first > second))
+    let (changes, is_reversed) = (changes.within(&top).ok_or_else(moved)?, first > second);
+    Ok((changes.report(is_reversed && may_reverse), is_reversed))
 }
 
 pub async fn diff(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffReply> {
@@ -117,8 +119,9 @@ pub async fn diff(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffReply> 
         label: label.to_owned(),
         new_path: target.map(relative),
     };
-    let entries = entries(call, request)
+    let entries = entries(call, request, true)
         .await?
+        .0
         .into_iter()
         .map(difference)
         .collect();

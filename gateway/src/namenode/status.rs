@@ -87,7 +87,8 @@ pub(super) async fn complete(
     if attr.extended {
         let xattrs = found(reader.xattrs(root, attr.ino).await.map_err(Into::into))?;
         let xattrs = xattrs.unwrap_or_default();
-        status.storage_policy = policies::own(&xattrs).map(|(id, ..)| id);
+        let own = policies::own(&xattrs).map(|(id, ..)| id);
+        status.storage_policy = own.or(status.storage_policy);
         if xattrs
             .iter()
             .any(|(_, value)| matches!(value, Xattr::Acl(_)))
@@ -129,6 +130,20 @@ pub async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<Fi
     Ok(status)
 }
 
+/// Like [`of`], with the storage policy that the path inherits.
+async fn at_path(
+    call: &Call<'_>,
+    path: &str,
+    attr: &Attr,
+    with_locations: bool,
+) -> Result<FileStatus> {
+    let mut status = of(call, attr, with_locations).await?;
+    if status.storage_policy.is_none() {
+        status.storage_policy = policies::inherited(call, path).await?;
+    }
+    Ok(status)
+}
+
 /// Looks up a path, and presents snapshots as HDFS does.
 async fn shown(call: &Call<'_>, path: &str, follow: bool) -> Result<Option<Attr>> {
     let Some(mut attr) = found(call.lookup(path, follow).await)? else {
@@ -149,7 +164,7 @@ async fn shown(call: &Call<'_>, path: &str, follow: bool) -> Result<Option<Attr>
 pub async fn file_info(call: &Call<'_>, path: &Text, follow: bool) -> Result<StatusReply> {
     call.links.note_status(&path.text, follow);
     let status = match shown(call, &path.text, follow).await? {
-        Some(attr) => Some(of(call, &attr, false).await?),
+        Some(attr) => Some(at_path(call, &path.text, &attr, false).await?),
         None => None,
     };
     Ok(StatusReply { status })
@@ -161,7 +176,7 @@ pub async fn located_file_info(call: &Call<'_>, request: &PathAndFlag) -> Result
         return Ok(StatusReply::default());
     };
     let for_reading = request.flag && attr.kind == Kind::File;
-    let mut status = of(call, &attr, !for_reading).await?;
+    let mut status = at_path(call, &request.path, &attr, !for_reading).await?;
     if for_reading {
         status.locations = Some(locations::open(call, &request.path, &attr, 0..u64::MAX).await?);
     }

@@ -1,6 +1,7 @@
 //! Content summaries and quotas.
 
 use super::call::Call;
+use super::snapshot_usage;
 use crate::exception::{Exception, Result, class, found, unexpected};
 use crate::proto::namenode::{
     ContentSummary, QuotaUsage, SetQuota, SummaryReply, Text, UsageReply,
@@ -59,6 +60,12 @@ pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
             class::UNSUPPORTED,
             "boomfs has no quotas by storage type",
         ));
+    }
+    if request.files == 0 || request.files.min(request.space) < UNLIMITED {
+        let why = format!(
+            "Illegal quota for {path}: the limit on names must be positive, and that on space must not be negative; -1 removes a limit"
+        );
+        return Err(Exception::new(class::ILLEGAL_PARAMETER, why));
     }
     call.require_superuser()?;
     let dir = call.resolve(path).await?;
@@ -199,7 +206,32 @@ pub async fn charge(call: &Call<'_>, path: &str) -> Result<(u64, u64)> {
 
 pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
     let top = call.resolve(path).await?;
-    let [quota, space_quota] = limits(call, path, &top).await?;
+    let live = live_summary(call, path, &top).await?;
+    let [length, files, directories, space] =
+        Box::pin(snapshot_usage::of(call, path, &top)).await?;
+    let summary = ContentSummary {
+        length: live.length.saturating_add(length),
+        files: live.files + files,
+        directories: live.directories + directories,
+        space: live.space.saturating_add(space),
+        snapshot_length: length,
+        snapshot_files: files,
+        snapshot_directories: directories,
+        snapshot_space: space,
+        ..live
+    };
+    match i64::try_from(summary.length) {
+        Ok(_) => Ok(SummaryReply { summary }),
+        Err(_) => Err(Exception::new(
+            class::IO,
+            format!("{path}: its files add up to 8 EiB or more, which a summary cannot hold"),
+        )),
+    }
+}
+
+/// Without what only snapshots have, which no quota counts.
+async fn live_summary(call: &Call<'_>, path: &str, top: &Attr) -> Result<ContentSummary> {
+    let [quota, space_quota] = limits(call, path, top).await?;
     let root = Caller::default();
     let caller = if call.user.is_superuser {
         &root
@@ -212,19 +244,19 @@ pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Res
         length,
         space,
         ..
-    } = Totals::of(call, caller, path, &top).await?;
-    let summary = ContentSummary {
+    } = Totals::of(call, caller, path, top).await?;
+    Ok(ContentSummary {
         length,
         files,
         directories,
         quota,
         space,
         space_quota,
-    };
-    Ok(SummaryReply { summary })
+        ..ContentSummary::default()
+    })
 }
 
-pub async fn quota_usage(call: &Call<'_>, path: &Text) -> Result<UsageReply> {
+pub async fn quota_usage(call: &Call<'_>, Text { text: path }: &Text) -> Result<UsageReply> {
     let ContentSummary {
         files,
         directories,
@@ -232,7 +264,7 @@ pub async fn quota_usage(call: &Call<'_>, path: &Text) -> Result<UsageReply> {
         space,
         space_quota,
         ..
-    } = content_summary(call, path).await?.summary;
+    } = live_summary(call, path, &call.resolve(path).await?).await?;
     Ok(UsageReply {
         usage: QuotaUsage {
             inodes: files + directories,

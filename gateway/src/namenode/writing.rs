@@ -4,7 +4,7 @@ use super::call::{Call, at_inode, attr_of, new_mode, stream_of};
 use super::directories::{Parents, with_parents};
 use super::paths::check_new_name;
 use super::pipelines::{Recovery, for_writing, held_stream, open_file};
-use super::status;
+use super::{policies, status};
 use crate::exception::{Exception, Result, class, found};
 use crate::proto::namenode::{
     Append, AppendReply, Block, Complete, Create, FileStatus, Flag, Fsync, PathAndNumber,
@@ -14,6 +14,8 @@ use boomfs_client::{Attr, Ino, Kind, Op, ReadOp, SetTime, errno};
 use boomfs_wire::CHUNK;
 
 const MAX_BLOCK_SIZE: u64 = 1 << 30;
+/// The lower steps of a create are for the file and its parents.
+const POLICY_STEP: u32 = u32::MAX;
 
 async fn writer_status(call: &Call<'_>, client: &str, attr: &Attr) -> Result<FileStatus> {
     Ok(FileStatus {
@@ -35,6 +37,11 @@ pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
         ));
     }
     check_new_name(path)?;
+    let policy = request
+        .storage_policy
+        .as_deref()
+        .filter(|name| !name.is_empty());
+    let policy = policy.map(policies::parse).transpose()?;
     if request.flags & flag::CREATE == 0 {
         call.resolve(path).await?;
     }
@@ -53,6 +60,10 @@ pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
     let attr = match with_parents(call, path, parents, || call.once(path, op.clone())).await {
         Err(error) if error.errno == errno::EEXIST => return Err(exists(call, path, error).await?),
         answer => attr_of(answer?)?,
+    };
+    let attr = match policy {
+        Some(_) => Box::pin(policies::write(call, POLICY_STEP, path, attr.ino, policy)).await?,
+        None => attr,
     };
     Ok(StatusReply {
         status: Some(writer_status(call, &request.client, &attr).await?),

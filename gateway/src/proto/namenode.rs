@@ -16,7 +16,7 @@ pub mod flag {
     pub const NEW_BLOCK: u32 = 32;
 }
 
-/// The storage type of every replica.
+/// The storage type of a replica without another class.
 pub const DISK: i32 = 1;
 
 messages! {
@@ -116,6 +116,42 @@ messages! {
         2 after: Vec<u8> [bytes = "vec", required],
         3 with_locations: bool [bool, required],
     }
+    GetBatchedListing {
+        1 paths: Vec<String> [string, repeated],
+        2 cursor: Vec<u8> [bytes = "vec", required],
+        3 with_locations: bool [bool, required],
+    }
+    RemoteException {
+        1 class: String [string, required],
+        2 message: String [string, required],
+    }
+    /// A page of one of the paths, or why it has none.
+    PartialListing {
+        1 entries: Vec<FileStatus> [message, repeated],
+        2 path_index: u32 [uint32, required],
+        3 exception: Option<RemoteException> [message, optional],
+    }
+    BatchedListing {
+        1 listings: Vec<PartialListing> [message, repeated],
+        2 has_more: bool [bool, required],
+        3 cursor: Vec<u8> [bytes = "vec", required],
+    }
+    ListOpenFiles {
+        1 after: i64 [int64, required],
+        2 types: Vec<i32> [int32, repeated, packed = "false"],
+        3 path: Option<String> [string, optional],
+    }
+    OpenFile {
+        1 id: u64 [uint64, required],
+        2 path: String [string, required],
+        3 client: String [string, required],
+        4 host: String [string, required],
+    }
+    OpenFiles {
+        1 files: Vec<OpenFile> [message, repeated],
+        2 has_more: bool [bool, required],
+        3 types: Vec<i32> [int32, repeated, packed = "false"],
+    }
     GetBlockLocations {
         1 path: String [string, required],
         2 offset: u64 [uint64, required],
@@ -135,6 +171,7 @@ messages! {
         7 block_size: u64 [uint64, required],
         9 unmasked: Option<Permission> [message, optional],
         10 erasure_coding: Option<String> [string, optional],
+        11 storage_policy: Option<String> [string, optional],
     }
     Append {
         1 path: String [string, required],
@@ -192,6 +229,7 @@ messages! {
         1 from: String [string, required],
         2 to: String [string, required],
         3 overwrite: bool [bool, required],
+        4 to_trash: bool [bool],
     }
     CreateSymlink {
         1 target: String [string, required],
@@ -265,6 +303,10 @@ messages! {
         4 quota: i64 [int64, required],
         5 space: u64 [uint64, required],
         6 space_quota: i64 [int64, required],
+        8 snapshot_length: u64 [uint64],
+        9 snapshot_files: u64 [uint64],
+        10 snapshot_directories: u64 [uint64],
+        11 snapshot_space: u64 [uint64],
     }
     SummaryReply {
         1 summary: ContentSummary [message, required],

@@ -29,6 +29,28 @@ messages! {
     DiffReply {
         1 report: DiffReport [message, required],
     }
+    /// `is_reference` marks a renamed entry, and among the modified ones a directory with changed entries.
+    ListedDifference {
+        1 path: Vec<u8> [bytes = "vec", required],
+        2 dir_id: u64 [uint64, required],
+        3 is_reference: bool [bool, required],
+        4 new_path: Option<Vec<u8>> [bytes = "vec", optional],
+        5 file_id: u64 [uint64, required],
+    }
+    DiffCursor {
+        1 path: Vec<u8> [bytes = "vec", required],
+        2 index: i32 [int32, required],
+    }
+    DiffListing {
+        1 modified: Vec<ListedDifference> [message, repeated],
+        2 created: Vec<ListedDifference> [message, repeated],
+        3 deleted: Vec<ListedDifference> [message, repeated],
+        4 is_from_earlier: bool [bool, required],
+        5 cursor: DiffCursor [message, required],
+    }
+    DiffListingReply {
+        1 listing: DiffListing [message, required],
+    }
     Snapshot {
         1 status: FileStatus [message, required],
         2 id: u32 [uint32, required],

@@ -1,7 +1,6 @@
 //! Downloads, uploads and checksums. Bodies are streamed, so memory does not grow with their size.
 //!
-//! HDFS redirects these operations to a DataNode. Clients rely on that for an upload, whose first request has no data, so
-//! the gateway redirects it to itself. The others are answered directly, unless configured otherwise.
+//! HDFS redirects these operations to a DataNode. Clients rely on that, so the gateway redirects them to itself.
 
 use super::request::Request;
 use crate::checksums;
@@ -69,13 +68,6 @@ fn redirection(request: &Request) -> Result<Response> {
     })
 }
 
-fn redirects_read(request: &Request) -> Result<bool> {
-    let parameters = &request.parameters;
-    let is_wanted = request.context.redirects_reads.load(Ordering::Relaxed)
-        || parameters.flag("noredirect", false)?;
-    Ok(is_wanted && !parameters.flag(DATA, false)?)
-}
-
 async fn readable(request: &Request) -> Result<(Attr, Version)> {
     let (call, path) = (request.call(), &request.path);
     let attr = call.resolve_file(path).await?;
@@ -125,7 +117,7 @@ pub async fn open(request: &Arc<Request>) -> Result<Response> {
         );
         return Err(Exception::new(class::IO, why));
     }
-    if redirects_read(request)? {
+    if !request.parameters.flag(DATA, false)? {
         return redirection(request);
     }
     let length = length.min(attr.size - offset);
@@ -154,7 +146,7 @@ pub async fn open(request: &Arc<Request>) -> Result<Response> {
 
 pub async fn checksum(request: &Request) -> Result<Response> {
     let (attr, version) = readable(request).await?;
-    if redirects_read(request)? {
+    if !request.parameters.flag(DATA, false)? {
         return redirection(request);
     }
     let (algorithm, bytes) = checksums::of_file(&request.context, &attr, version).await?;
@@ -194,6 +186,7 @@ fn creation(request: &Request, client: String) -> Result<Create> {
         replication: parameters.number("replication")?.unwrap_or(0),
         block_size: parameters.number("blocksize")?.unwrap_or(0),
         erasure_coding: None,
+        storage_policy: parameters.get("storagepolicy").map(str::to_owned),
     })
 }
 

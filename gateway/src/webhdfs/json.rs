@@ -116,6 +116,28 @@ fn each(block: &LocatedBlock, value: impl Fn(&Datanode) -> Value) -> Value {
     block.nodes.iter().map(value).collect()
 }
 
+fn storage_types(block: &LocatedBlock) -> Value {
+    (block.storage_types.iter())
+        .map(|kind| name_of(&TYPE_NAMES, kind - 1))
+        .collect()
+}
+
+/// The form of a directory in `GETTRASHROOTS`.
+pub fn trash_root(path: &str, status: &FileStatus) -> Value {
+    json!({
+        "path": path,
+        "length": status.length,
+        "isdir": status.kind == kind::DIRECTORY,
+        "block_replication": status.replication,
+        "blocksize": status.block_size,
+        "modification_time": status.modified_ms,
+        "access_time": status.accessed_ms,
+        "permission": octal(status.permission.bits),
+        "owner": status.owner,
+        "group": status.group,
+    })
+}
+
 pub fn block_location(block: &LocatedBlock) -> Value {
     let addr = |node: &Datanode| address::join(&node.id.ip, &node.id.port.to_string());
     json!({
@@ -125,7 +147,7 @@ pub fn block_location(block: &LocatedBlock) -> Value {
         "length": block.block.length,
         "names": each(block, |node| json!(addr(node))),
         "offset": block.offset,
-        "storageTypes": each(block, |_| json!("DISK")),
+        "storageTypes": storage_types(block),
         "topologyPaths": each(block, |node| json!(format!("{}/{}", node.rack(), addr(node)))),
     })
 }
@@ -158,7 +180,7 @@ pub fn located_blocks(blocks: &LocatedBlocks) -> Value {
             "isCorrupt": located.corrupt,
             "locations": each(located, node),
             "startOffset": located.offset,
-            "storageTypes": each(located, |_| json!("DISK")),
+            "storageTypes": storage_types(located),
         })
     };
     json!({

@@ -171,6 +171,7 @@ pub async fn get(request: &Request, op: &str) -> Result<Response> {
         }
         "GETHOMEDIRECTORY" => json!({"Path": home}),
         "GETTRASHROOT" => json!({"Path": format!("{home}/.Trash")}),
+        "GETTRASHROOTS" => json!({"Paths": trash_roots(request).await?}),
         "GETSERVERDEFAULTS" => {
             let defaults = cluster::server_defaults(call, &()).await?.defaults;
             json!({"FsServerDefaults": {
@@ -194,29 +195,68 @@ pub async fn get(request: &Request, op: &str) -> Result<Response> {
     Ok(Json(value).into_response())
 }
 
+/// The trash directories that exist in the user's home directory, or in all. Those that the user cannot reach are left out.
+async fn trash_roots(request: &Request) -> Result<Vec<Value>> {
+    let (call, mut users) = (&request.call(), Vec::new());
+    let mut homes = GetListing {
+        path: "/user".to_owned(),
+        ..GetListing::default()
+    };
+    let mut has_more = request.parameters.flag("allusers", false)?;
+    if !has_more {
+        users.push(request.user.account.name.clone());
+    }
+    while has_more && let Some(page) = Page::fetch(call, &homes).await? {
+        has_more = page.has_more;
+        page.for_each(|home| {
+            users.push(String::from_utf8_lossy(&home.name).into_owned());
+            homes.after.clone_from(&home.name);
+        });
+    }
+    let mut roots = Vec::new();
+    for user in users {
+        let path = Text {
+            text: format!("/user/{user}/.Trash"),
+        };
+        match status::file_info(call, &path, true).await {
+            Err(error) if error.class == class::ACCESS => {}
+            found => roots.extend(
+                found?
+                    .status
+                    .map(|status| json::trash_root(&path.text, &status)),
+            ),
+        }
+    }
+    Ok(roots)
+}
+
 async fn summary(request: &Request, is_quota_usage: bool) -> Result<Value> {
-    let summary = usage::content_summary(&request.call(), &request.path_message())
-        .await?
-        .summary;
-    Ok(match is_quota_usage {
-        true => json!({"QuotaUsage": {
-            "fileAndDirectoryCount": summary.files + summary.directories,
-            "quota": summary.quota,
-            "spaceConsumed": summary.space,
-            "spaceQuota": summary.space_quota,
+    let (call, path) = (&request.call(), &request.path_message());
+    if is_quota_usage {
+        let usage = usage::quota_usage(call, path).await?.usage;
+        return Ok(json!({"QuotaUsage": {
+            "fileAndDirectoryCount": usage.inodes,
+            "quota": usage.quota,
+            "spaceConsumed": usage.space,
+            "spaceQuota": usage.space_quota,
             "typeQuota": {},
-        }}),
-        false => json!({"ContentSummary": {
-            "directoryCount": summary.directories,
-            "ecPolicy": "",
-            "fileCount": summary.files,
-            "length": summary.length,
-            "quota": summary.quota,
-            "spaceConsumed": summary.space,
-            "spaceQuota": summary.space_quota,
-            "typeQuota": {},
-        }}),
-    })
+        }}));
+    }
+    let summary = usage::content_summary(call, path).await?.summary;
+    Ok(json!({"ContentSummary": {
+        "directoryCount": summary.directories,
+        "ecPolicy": "",
+        "fileCount": summary.files,
+        "length": summary.length,
+        "quota": summary.quota,
+        "snapshotDirectoryCount": summary.snapshot_directories,
+        "snapshotFileCount": summary.snapshot_files,
+        "snapshotLength": summary.snapshot_length,
+        "snapshotSpaceConsumed": summary.snapshot_space,
+        "spaceConsumed": summary.space,
+        "spaceQuota": summary.space_quota,
+        "typeQuota": {},
+    }}))
 }
 
 /// Without a renewer, the user that asks may renew the token.
@@ -283,6 +323,7 @@ pub async fn change(request: &Request, method: &str, op: &str) -> Result<Respons
                 from: path,
                 to,
                 overwrite,
+                to_trash: parameters.lists("renameoptions", "TO_TRASH"),
             };
             match parameters.get("renameoptions") {
                 None => boolean(rename::rename(call, &names).await?),
