@@ -53,7 +53,7 @@ fn a_mount_with_relatime_updates_atime() -> Result<()> {
     let up = Up::start(&env, &["--partition", "/p", "-o", "relatime"])?;
     up.sh(TREE)?;
     up.sh("dd if=backup/f iflag=noatime of=/dev/null; cat read/f cached/f; touch -a -d '80 days ago' cached/f; cat p/read/f")?;
-    let read = "? r(Dir) :- entry(Kind: file, Parent: Dir, Atime: T), T > now() - 1h;";
+    let read = "allow_error(\"atime\"); ? r(Dir) :- entry(Kind: file, Parent: Dir, Atime: T), T > now() - 1h;";
     await_rows(&up, read, "/p/read /read")?;
     eventually(MINUTE, "stat", || {
         ensure!(up.sh("find . -type f -amin -60 | sort")? == "./p/read/f\n./read/f\n");
