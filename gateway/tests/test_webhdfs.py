@@ -192,6 +192,21 @@ class WebHdfs(unittest.TestCase):
         self.assert_fails(refused, 403, "NSQuotaExceededException")
         self.assertEqual(self.listing("/part/a/b"), [])
 
+    def test_a_summary_is_exact_while_a_tree_is_deleted(self) -> None:
+        top, files = self.mount / "swept", 3000
+        (top / "gone").mkdir(parents=True)
+        for number in range(files):
+            (top / f"gone/{number}").touch()
+        for number in range(0, files, 100):
+            (top / f"{number}").hardlink_to(top / f"gone/{number}")
+        self.cluster.run(BINARY, "snapshot", "create", "/swept", "s", self.cluster.find)
+        self.call("DELETE", "/swept/gone", "DELETE", recursive="true")
+        for _ in range(5):
+            reply = self.call("GET", "/swept", "GETCONTENTSUMMARY")
+            summary = reply.json()["ContentSummary"]
+            counts = summary["fileCount"], summary["snapshotFileCount"]
+            self.assertEqual(counts, (files, files - files // 100))
+
     def start_gateway(self, name: str, *options: str) -> str:
         own = ["--listen=127.0.0.1:0", "--webhdfs=127.0.0.1:0", *options]
         self.cluster.start(name, BINARY, "gateway", self.cluster.find, *own)

@@ -8,15 +8,15 @@ use boomfs_client::{Attr, Client, Ino, Kind, QueryRequest};
 /// Most partitions have no such entry, and this query is cheaper to prepare than the next.
 const ANY: &str = "? r(Ino) :- past_dentry(Ino: Ino);";
 
-/// An entry belongs to the snapshots after `Since` and up to `Last`. One that still has a name was only moved.
+/// An entry belongs to the snapshots after `Since` and up to `Last`. One that still has a path was only moved.
 /// A deleted directory is emptied in the background, so it may still have entries.
 const TOTALS: &str = "
     fn kept_name(Dir, Ino, Last) :-
-        past_dentry(Dir, _, Last, Since, Ino), notin dentry(Ino: Ino),
+        past_dentry(Dir, _, Last, Since, Ino), notin fqpath(_, Ino),
         Next := least<1, Id> { snapshot(Id), Id > Since }, Next != [], int(Next[0]) <= Last;
     kept(int(Ino), int(Last)) :- top(Top), subdirectory(Top, Dir), kept_name(Dir, Ino, Last);
     kept(int(Ino), int(Last)) :- kept(Dir), kept_name(Dir, Ino, Last);
-    kept(int(Ino), int(Last)) :- kept(Dir, Last), live_entry_at(Last, Dir, _, Ino, _);
+    kept(int(Ino), int(Last)) :- kept(Dir, Last), live_entry_at(Last, Dir, _, Ino, _), notin fqpath(_, Ino);
     newest(Ino, max<Last>) :- kept(Ino, Last);
     ? r(sum<(Kind == file ? Size : 0)>, sum<(Kind == dir ? 0 : 1)>, sum<(Kind == dir ? 1 : 0)>,
             sum<Allocated * Replication>) :-
