@@ -35,10 +35,6 @@ pub use {
     lint::{refuse_fixed_time, refuse_mistakes},
 };
 
-/// Starts the warning of a query that has not waited for all mounts. `boomfs_query` makes that an error.
-#[doc(hidden)]
-pub const LATE_FLUSH: &str = "the result may lack the latest changes by";
-
 /// The rows of a relation.
 pub type Rows = Vec<Vec<Value>>;
 

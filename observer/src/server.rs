@@ -8,7 +8,7 @@ use crate::outbox::{Outbox, Update};
 use boomfs_client::{Client, Error, QueryMode, QueryPage, QueryRequest, errno};
 use boomfs_io::{Listener, PeerAuth, Stream};
 use boomfs_namenode::codec::json;
-use boomfs_namenode::queries;
+use boomfs_namenode::queries::{self, Check};
 use boomfs_wire::frame::{read_message, write_message};
 use boomfs_wire::{Failure, FromObserver, ToObserver, role};
 use overlog::{Row, Selection, packed};
@@ -163,7 +163,7 @@ async fn answer(
     let (catalog, slots) = tokio::try_join!(coordinator.refresh(&context.root), async {
         match stale {
             true => Ok(BTreeMap::new()),
-            false => last_slots(&context.client, request.flush, &outbox).await,
+            false => last_slots(&context.client, request, &outbox).await,
         }
     })?;
     let accounts = catalog::accounts(&context.root, vec![&request.text])
@@ -210,13 +210,17 @@ async fn answer(
 /// The last log slot that each partition has applied.
 async fn last_slots(
     client: &Client,
-    flush: bool,
+    query: &QueryRequest,
     outbox: &Arc<Outbox>,
 ) -> Result<BTreeMap<u32, u64>, Failure> {
+    let text = match query.mode.is_subscription() || Check::Flush.is_allowed_by(&query.text) {
+        true => Check::Flush.fact() + LAST_SLOT,
+        false => LAST_SLOT.to_owned(),
+    };
     let slot = async |number: u32| {
         let request = QueryRequest {
-            flush,
-            ..QueryRequest::new(LAST_SLOT)
+            flush: query.flush,
+            ..QueryRequest::new(&text)
         };
         let mut stream = client.select(number).await?.open_query(request).await?;
         let outbox = Arc::clone(outbox);

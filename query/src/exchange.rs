@@ -52,7 +52,7 @@ pub fn allowances(request: &QueryRequest) -> String {
         QueryMode::Rows | QueryMode::Watch | QueryMode::Changes
     );
     let is_made = |check: &Check| {
-        matches!(check, Check::Trash | Check::Expression)
+        matches!(check, Check::Trash | Check::Expression | Check::Flush)
             && has_result
             && !check.is_allowed_by(&request.text)
     };

@@ -27,8 +27,8 @@ pub mod types;
 use boomfs_client::{
     Client, Error, QueryMode, QueryPage, QueryRequest, UnionStream, WarningHandler, errno,
 };
+use boomfs_namenode::queries::Check;
 use boomfs_namenode::queries::library::CHANGES_NEED_CLIENT;
-use boomfs_namenode::queries::{Check, LATE_FLUSH};
 use remote::Remote;
 pub use remote::unknown_relations;
 use resume::Baseline;
@@ -156,22 +156,17 @@ pub async fn open(
     })
 }
 
-/// A handler that turns the warnings of an incomplete result into a refusal, and passes on each other one once.
+/// A handler that turns the warning of a gap into a refusal, and passes on each other one once.
 fn sort_warnings(
     request: &QueryRequest,
     warn: WarningHandler,
     refusal: Arc<OnceLock<String>>,
 ) -> WarningHandler {
-    let (text, is_subscription) = (request.text.clone(), request.mode.is_subscription());
-    let seen = Mutex::new(BTreeSet::new());
+    let (text, seen) = (request.text.clone(), Mutex::new(BTreeSet::new()));
     Arc::new(move |warning: String| {
-        let check = match warning.as_str() {
-            resume::MAY_HAVE_GAP => Some(Check::Gap),
-            // A subscription gets those changes later.
-            _ if warning.starts_with(LATE_FLUSH) && !is_subscription => Some(Check::Flush),
-            _ => None,
-        };
-        if let Some(Err(why)) = check.map(|check| check.refuse(&text, &warning)) {
+        if warning == resume::MAY_HAVE_GAP
+            && let Err(why) = Check::Gap.refuse(&text, &warning)
+        {
             refusal.get_or_init(|| why);
         } else if seen
             .lock()

@@ -3,10 +3,22 @@
 use super::partitions;
 use anyhow::Context;
 use boomfs_client::{Client, QueryRequest, errno};
+use boomfs_namenode::queries::Check;
 use serde::de::DeserializeOwned;
 
 /// Maximum number of rows fetched.
 const LIMIT: u64 = 100_000;
+
+/// A query about what is stored. It waits for the mounts to flush, but one that hangs must not stop an administrator.
+pub fn about_stored(text: &str) -> QueryRequest {
+    QueryRequest::new(Check::Flush.fact() + text)
+}
+
+/// Waits until the mounts that respond have committed what they completed under delegations.
+pub async fn flush_mounts(client: &Client) -> anyhow::Result<()> {
+    let rows = rows::<(u64,)>(client, "? r(Inodes) :- usage(Inodes);");
+    rows.await.map(drop)
+}
 
 /// Passes each row of a query to `take`.
 pub async fn each_row<T: DeserializeOwned>(
@@ -57,9 +69,9 @@ pub fn errno_of(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref().map(boomfs_client::Error::errno)
 }
 
-/// At most [`LIMIT`] rows of a query.
+/// At most [`LIMIT`] rows of a query [`about_stored`] data.
 pub async fn rows<T: DeserializeOwned>(client: &Client, query: &str) -> anyhow::Result<Vec<T>> {
-    let answer = client.query(query, LIMIT).await?;
+    let answer = client.query(&about_stored(query).text, LIMIT).await?;
     answer.rows.iter().map(|text| parse(text)).collect()
 }
 

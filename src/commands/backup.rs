@@ -2,7 +2,7 @@
 
 mod files;
 
-use crate::admin::{detached, partitions};
+use crate::admin::{detached, partitions, queries};
 use crate::errors::Tally;
 use crate::options::ClusterOptions;
 use crate::{connection, credentials, output};
@@ -84,8 +84,7 @@ async fn back_up(
     let unwritable = || format!("cannot write {}", target.display());
     let path = std::path::absolute(target).with_context(unwritable)?;
     let dir = path.parent().unwrap_or(Path::new("/"));
-    // A query about files waits until mounts have committed what they completed under a delegation.
-    client.query("? usage(Inodes, Blocks);", 1).await?;
+    queries::flush_mounts(client).await?;
     let io = credentials::client_io(&args.cluster).await?;
     let mut restarts = 0..RESTARTS;
     let file = loop {

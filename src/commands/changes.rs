@@ -4,7 +4,7 @@ mod consumer;
 mod print;
 
 use crate::admin::partitions;
-use crate::admin::queries::optional_rows;
+use crate::admin::queries::{flush_mounts, optional_rows};
 use crate::connection::{self, with_session};
 use crate::options::{ClusterOptions, parse};
 use crate::{host, output};
@@ -68,7 +68,7 @@ impl Settings {
     /// The flush lets the changes that mounts have completed fall under the old settings.
     async fn read(client: &Client) -> anyhow::Result<Settings> {
         let text = "? r(Enabled, Keep, MaxBytes) :- change_log(Enabled, Keep, MaxBytes);";
-        client.query("? r(Inodes) :- usage(Inodes);", 1).await?;
+        flush_mounts(client).await?;
         Ok(optional_rows(client, text).await?.pop().unwrap_or(DEFAULT))
     }
 

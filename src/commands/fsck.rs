@@ -5,7 +5,7 @@ use crate::errors::Reported;
 use crate::options::{ClusterOptions, RemotePath};
 use crate::{connection, output};
 use anyhow::{Context, ensure};
-use boomfs_client::{Client, Kind, QueryRequest};
+use boomfs_client::{Client, Kind};
 use boomfs_namenode::fsck;
 use serde::Deserialize;
 use serde_json::json;
@@ -114,7 +114,8 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
             }) += 1;
             print(check.name, &finding, args.json)
         };
-        let checked = queries::each_row(client, QueryRequest::new(check.query(path)), found).await;
+        let checked =
+            queries::each_row(client, queries::about_stored(&check.query(path)), found).await;
         checked.with_context(|| format!("cannot complete the check {}", check.name))?;
     }
     Ok((damage, warnings))
@@ -124,7 +125,7 @@ async fn check_partition(client: &Client, path: &[u8], args: &Args) -> anyhow::R
 async fn require_direct_path(client: &Client, path: &[u8], args: &Args) -> anyhow::Result<()> {
     let literal = boomfs_wire::text::literal(path);
     let query = format!("? r(Ino) :- fqpath({literal}, Ino);");
-    if !client.query(&query, 1).await?.rows.is_empty() {
+    if !queries::rows::<(u64,)>(client, &query).await?.is_empty() {
         return Ok(());
     }
     // It may be in a snapshot.

@@ -7,10 +7,10 @@ mod select;
 mod settings;
 
 use crate::admin::partitions;
-use crate::admin::queries::{collect, rows, rows_in_scope};
+use crate::admin::queries::{about_stored, collect, rows, rows_in_scope};
 use crate::options::{ClusterOptions, RemotePath, parse};
 use crate::{connection, host, output};
-use boomfs_client::{Client, QueryRequest};
+use boomfs_client::Client;
 use jiff::SignedDuration;
 use scope::{partitions_with_entries, prefix};
 use serde::Deserialize;
@@ -211,7 +211,7 @@ async fn list(client: &Client, path: &RemotePath, as_json: bool) -> anyhow::Resu
     );
     let mut entries: Vec<ListedEntry> = Vec::new();
     for client in partitions_with_entries(client, path).await? {
-        entries.extend(collect(&client, QueryRequest::new(&query)).await?);
+        entries.extend(collect(&client, about_stored(&query)).await?);
     }
     entries.sort_unstable();
     if entries.is_empty() && !as_json {

@@ -278,10 +278,18 @@ fn a_frozen_holder_delays_only_queries_that_could_see_its_work() -> Result<()> {
             flush: false,
             ..names(QueryMode::Rows)
         };
+        let text = names(QueryMode::Rows).text;
+        let refused = reader.query(&text, 10).await.err();
+        let refused = refused.map(|error| (error.errno(), error.to_string()));
+        ensure!(
+            matches!(&refused, Some((errno::EIO, why)) if why.contains("not flushed in time")),
+            "{refused:?}"
+        );
+        let allowed = QueryRequest::new(format!("allow_error(\"flush\"); {text}"));
         for (request, seconds) in [
             (QueryRequest::new("? datanode(N);"), 0..1),
             (unflushed, 0..1),
-            (names(QueryMode::Rows), 3..5),
+            (allowed, 3..5),
         ] {
             let started = world.elapsed();
             let (rows, error) = drain(reader.open_query(request).await?).await;

@@ -87,9 +87,11 @@ fn refused(errno: i32, why: impl Into<String>) -> Error {
 }
 
 impl Source {
-    /// Also waits until the mounts have committed the changes that they have completed.
+    /// Also waits until the mounts have committed the changes that they have completed. Those of a mount that does not
+    /// respond get later positions.
     async fn open(name: String, client: Client) -> Result<(Source, ChangePosition), Error> {
-        let text = "? r(Id, Slot) :- change_log(true, Id: Id), clock(Slot);";
+        let text =
+            r#"allow_error("flush"); ? r(Id, Slot) :- change_log(true, Id: Id), clock(Slot);"#;
         let rows = match client.query(text, 1).await {
             // An earlier release lacks the table.
             Err(error) if error.errno() == errno::EINVAL => Vec::new(),

@@ -63,7 +63,8 @@ impl Client {
     /// Runs a query and returns all of its rows, sorted.
     ///
     /// # Errors
-    /// EINVAL if the result has more than `limit` rows; otherwise as [`QueryStream::next`].
+    /// EINVAL if the result has more than `limit` rows; EIO if it could lack the changes of a mount that does not
+    /// respond; otherwise as [`QueryStream::next`].
     pub async fn query(&self, text: &str, limit: u64) -> Result<Rows, Error> {
         self.query_rows(text, limit, true).await
     }

@@ -2,7 +2,7 @@
 
 use super::{Sample, Snapshot};
 use crate::Cluster;
-use boomfs_client::{Client, Error, Impairment, NodeId, Status};
+use boomfs_client::{Client, Error, Impairment, NodeId, QueryRequest, Status};
 use std::time::Duration;
 
 /// Longer than an election, and well below Prometheus's default scrape timeout of 10 s.
@@ -50,9 +50,16 @@ async fn sum(cluster: &Cluster, body: &str) -> Option<u64> {
     let counting = async {
         let mut sum = 0;
         for (_, client) in cluster.client().await.ok()?.scope().await.ok()? {
-            let answer = client.query(&format!("? r(N) :- {body};"), 1).await.ok()?;
-            let [count]: [u64; 1] = serde_json::from_str(answer.rows.first()?).ok()?;
-            sum += count;
+            let request = QueryRequest {
+                flush: false,
+                ..QueryRequest::new(format!("? r(N) :- {body};"))
+            };
+            let mut stream = client.open_query(request).await.ok()?;
+            while let Some(page) = stream.next().await.ok()? {
+                for row in page.added {
+                    sum += serde_json::from_str::<[u64; 1]>(&row).ok()?[0];
+                }
+            }
         }
         Some(sum)
     };

@@ -164,8 +164,11 @@ impl Queries {
                 ));
             }
             Some(Decision::Start { number, late }) => {
-                if let Some(job) = self.jobs.get_mut(&number) {
-                    job.release(&late);
+                if let Some(job) = self.jobs.get_mut(&number)
+                    && let Err(why) = job.release(&late)
+                {
+                    job.delivery.fail(errno::EIO, why);
+                    self.jobs.remove(&number);
                 }
             }
             None => self.policies.observe(rel, row, self.io.mono_ns()),

@@ -2,7 +2,7 @@
 
 use super::tree::Tree;
 use crate::admin::progress::follow;
-use crate::admin::queries::{optional_rows, status_rows};
+use crate::admin::queries::{flush_mounts, optional_rows, status_rows};
 use crate::errors::Tally;
 use crate::log::note;
 use crate::options::RemotePath;
@@ -153,8 +153,7 @@ async fn set(
             .await;
         set.with_context(|| format!("cannot set the erasure code of {path}"))?;
         if let Some((client, ino)) = watched {
-            // This query has the mounts commit what they have completed under delegations.
-            client.query("? usage(Inodes, Blocks);", 1).await?;
+            flush_mounts(&client).await?;
             tops.push((client, ino));
         }
     }

@@ -1,6 +1,6 @@
 //! `boomfs restore status` and `boomfs restore finish`: what differs from the restored metadata, and accepting it.
 
-use crate::admin::queries::{each_row, optional_rows, rows};
+use crate::admin::queries::{about_stored, each_row, optional_rows, rows};
 use crate::admin::state::{self, await_safe_mode_end};
 use crate::admin::{ADMIN, detached, partitions};
 use crate::errors::Tally;
@@ -8,7 +8,7 @@ use crate::log::note;
 use crate::options::ClusterOptions;
 use crate::{connection, output};
 use anyhow::{Context, bail, ensure};
-use boomfs_client::{Client, Partition, QueryRequest};
+use boomfs_client::{Client, Partition};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -180,7 +180,7 @@ async fn status(client: &Client, partition: &str, as_json: bool) -> anyhow::Resu
             false => output::line(&format!("{}: {how}: {meaning}", output::plain(&path))),
         }
     };
-    each_row(client, QueryRequest::new(CHANGES), print).await?;
+    each_row(client, about_stored(CHANGES), print).await?;
     let Totals {
         waiting,
         newer_blocks,

@@ -3,12 +3,12 @@
 use super::copy::Copier;
 use super::scope::{partitions_with_entries, prefix};
 use super::select::{DeletedEntry, select};
-use crate::admin::queries::{collect, rows};
+use crate::admin::queries::{about_stored, collect, rows};
 use crate::errors::Tally;
 use crate::options::{ClusterOptions, RemotePath, parse};
 use crate::{host, output};
 use anyhow::{Context, anyhow, bail};
-use boomfs_client::{At, Attr, Caller, Client, Error, Ino, Kind, QueryRequest, SetAttr, errno};
+use boomfs_client::{At, Attr, Caller, Client, Error, Ino, Kind, SetAttr, errno};
 use boomfs_wire::{SetTime, text};
 use indicatif::ProgressBar;
 use std::collections::HashMap;
@@ -72,7 +72,7 @@ pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
     let depth = path.steps().count();
     let mut entries = Vec::new();
     for partition in &partitions {
-        entries.extend(collect(partition, QueryRequest::new(&query)).await?);
+        entries.extend(collect(partition, about_stored(&query)).await?);
     }
     let entries = select(entries, depth, args.id, args.to.is_some());
     if entries.is_empty() {

@@ -6,7 +6,7 @@ use super::referral::reads_only_replicated_state;
 use super::share::MS;
 use super::start;
 use crate::codec::{feed, json};
-use crate::queries::{self, Check, LATE_FLUSH};
+use crate::queries::{self, Check};
 use crate::server::node::Rules;
 use boomfs_io::Io;
 use boomfs_wire::{QueryMode, QueryRequest};
@@ -138,7 +138,7 @@ impl Job {
     }
 
     /// Ends the wait for a flush. `late` names the sessions that did not answer.
-    pub fn release(&mut self, late: &[String]) {
+    pub fn release(&mut self, late: &[String]) -> Result<(), String> {
         if let Stage::Flushing(query) = &self.stage {
             // The trace is copied when the query is prepared, so that copy lacks what was flushed.
             let read = overlog::plan::graph::reads_through(&query.program, &query.rule.body);
@@ -149,9 +149,15 @@ impl Job {
         }
         if !late.is_empty() {
             let late = late.join(", ");
-            let warning = format!("{LATE_FLUSH} {late}: not flushed in time");
-            self.delivery.report_progress(Some(warning));
+            let problem =
+                format!("the result may lack the latest changes by {late}: not flushed in time");
+            // A subscription gets those changes later.
+            if !self.request.mode.is_subscription() {
+                Check::Flush.refuse(&self.request.text, &problem)?;
+            }
+            self.delivery.report_progress(Some(problem));
         }
+        Ok(())
     }
 
     /// Runs one slice. `flush` has the events and this query's number for them.
