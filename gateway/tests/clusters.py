@@ -163,7 +163,8 @@ class Boomfs(Processes):
     def add_partition(self, path: str) -> None:
         address = self.address()
         own = [f"--listen={address}", f"--partition-of={self.namenodes[0]}"]
-        self.start("partition", self.binary, "namenode", "--data=partition", *own)
+        name = "partition" + path.replace("/", "-")
+        self.start(name, self.binary, "namenode", f"--data={name}", *own)
         self.run(self.binary, "partition", "add", path, address, self.find)
 
     def mount(self) -> Path:

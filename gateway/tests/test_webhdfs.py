@@ -192,6 +192,27 @@ class WebHdfs(unittest.TestCase):
         self.assert_fails(refused, 403, "NSQuotaExceededException")
         self.assertEqual(self.listing("/part/a/b"), [])
 
+    def test_a_storage_policy_ends_at_a_partition(self) -> None:
+        (self.mount / "cold/part").mkdir(parents=True)
+        self.cluster.add_partition("/cold/part")
+        self.call("PUT", "/cold", "SETSTORAGEPOLICY", storagepolicy="COLD")
+        cold, hot, unset = 2, 7, 0
+        for path, policy in (
+            ("/cold/a", cold),
+            ("/cold/part", unset),
+            ("/cold/part/a", unset),
+        ):
+            self.call("PUT", path, "MKDIRS")
+            status = self.call("GET", path, "GETFILESTATUS").json()["FileStatus"]
+            effective = self.call("GET", path, "GETSTORAGEPOLICY").json()
+            self.assertEqual(
+                (status["storagePolicy"], effective["BlockStoragePolicy"]["id"]),
+                (policy, policy or hot),
+            )
+        for path, policies in (("/cold", [cold, unset]), ("/cold/part", [unset])):
+            listed = [entry["storagePolicy"] for entry in self.listing(path)]
+            self.assertEqual(listed, policies)
+
     def test_a_summary_is_exact_while_a_tree_is_deleted(self) -> None:
         top, files = self.mount / "swept", 3000
         (top / "gone").mkdir(parents=True)

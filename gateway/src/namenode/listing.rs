@@ -94,7 +94,10 @@ impl Page {
                 self.owners.add(call, attr).await?;
             }
             let is_snapshottable = attr.kind == Kind::Dir && snapshottable.contains(&attr.ino);
-            if is_snapshottable || is_incomplete(attr, with_locations) {
+            let policy = self
+                .policy
+                .filter(|_| !policies::starts_partition(call.context, attr.ino));
+            if is_snapshottable || policy != self.policy || is_incomplete(attr, with_locations) {
                 let flags = if is_snapshottable {
                     SNAPSHOT_ENABLED
                 } else {
@@ -102,7 +105,7 @@ impl Page {
                 };
                 let mut status = FileStatus {
                     flags,
-                    storage_policy: self.policy,
+                    storage_policy: policy,
                     ..FileStatus::default()
                 };
                 self.owners.fill(&mut status, attr);

@@ -58,6 +58,11 @@ pub(super) fn own(xattrs: &[(Name, Xattr)]) -> Option<Policy> {
     })
 }
 
+/// Whether a directory is the top of a partition, whose rules see no policy above it.
+pub(super) fn starts_partition(context: &Context, dir: Ino) -> bool {
+    context.reader.partition_of(dir) != dir.partition()
+}
+
 /// The ID of the policy that a directory has or inherits. A change elsewhere takes up to a second to be seen.
 pub(super) fn of_directory<'a>(
     context: &'a Context,
@@ -71,15 +76,16 @@ pub(super) fn of_directory<'a>(
         };
         let set = async {
             let attr = reader.lookup(root, &at, true).await?;
-            Ok(match attr.extended {
+            let own = match attr.extended {
                 true => own(&reader.xattrs(root, attr.ino).await?),
                 false => None,
-            })
+            };
+            Ok((own, starts_partition(context, attr.ino)))
         };
-        match (found(set.await)?.flatten(), path.split_last()) {
-            (Some((id, ..)), _) => Ok(Some(id)),
-            (None, Some((_, parent))) => of_directory(context, parent).await,
-            (None, None) => Ok(None),
+        match (found(set.await)?.unwrap_or_default(), path.split_last()) {
+            ((Some((id, ..)), _), _) => Ok(Some(id)),
+            ((None, false), Some((_, parent))) => of_directory(context, parent).await,
+            _ => Ok(None),
         }
     };
     Box::pin(
@@ -89,11 +95,13 @@ pub(super) fn of_directory<'a>(
     )
 }
 
-/// The ID of the policy that a path inherits from the directories above it.
-pub(super) async fn inherited(call: &Call<'_>, path: &str) -> Result<Option<u32>> {
+/// The ID of the policy that the inode at a path inherits from the directories above it.
+pub(super) async fn inherited(call: &Call<'_>, path: &str, ino: Ino) -> Result<Option<u32>> {
     match call.at(path).await?.path.split_last() {
-        Some((_, parent)) => of_directory(call.context, parent).await,
-        None => Ok(None),
+        Some((_, parent)) if !starts_partition(call.context, ino) => {
+            of_directory(call.context, parent).await
+        }
+        _ => Ok(None),
     }
 }
 
@@ -133,7 +141,7 @@ pub async fn get(call: &Call<'_>, Text { text: path }: &Text) -> Result<Policies
         {
             return Ok(message(&[policy]));
         }
-        if at.path.pop().is_none() {
+        if starts_partition(call.context, attr.ino) || at.path.pop().is_none() {
             return Ok(message(&[DEFAULT]));
         }
         attr = call.about(path, reader.lookup(root, &at, true).await)?;

@@ -139,7 +139,7 @@ async fn at_path(
 ) -> Result<FileStatus> {
     let mut status = of(call, attr, with_locations).await?;
     if status.storage_policy.is_none() {
-        status.storage_policy = policies::inherited(call, path).await?;
+        status.storage_policy = policies::inherited(call, path, attr.ino).await?;
     }
     Ok(status)
 }
