@@ -1,6 +1,5 @@
 //! The options that several commands share.
 
-mod engine;
 pub mod hdfs;
 pub mod parse;
 mod query;
@@ -8,7 +7,6 @@ mod remote_path;
 mod timing;
 pub mod token;
 
-pub use engine::EngineFlag;
 pub use query::QueryFlags;
 pub use remote_path::RemotePath;
 pub use timing::TimingFlags;

@@ -72,7 +72,7 @@ impl Cluster {
                 options.max_ticks = *max_ticks;
             }
             let start = || {
-                let planned = (deployment.engine)(Planned::new(Arc::new(program))?);
+                let planned = (deployment.generated_code)(Planned::new(Arc::new(program))?);
                 let mut node = Node::of(&planned, options.clone())?;
                 node.set_clock(real_clock());
                 let started = Some(node.start(true, time(&deployment, 1))?);

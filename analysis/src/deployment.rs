@@ -27,8 +27,8 @@ pub struct Setup {
     pub facts: Vec<(String, Source)>,
     /// The simulated length of a round. By default, it is the shortest timer period, or one second.
     pub round: Option<Duration>,
-    /// Selects how the nodes evaluate event rules, such as [`Planned::dataflow`]. By default, they run as dataflows.
-    pub engine: Option<fn(Planned) -> Planned>,
+    /// Attaches generated code to the programs that have some. The others are interpreted.
+    pub generated_code: Option<fn(Planned) -> Planned>,
     /// Without them, nodes have the engine's default limits, and views are evaluated by one worker.
     pub limits: Option<Limits>,
 }
@@ -125,7 +125,7 @@ pub(crate) struct Deployment {
     /// The facts of each node.
     pub(crate) facts: Vec<Vec<Fact>>,
     /// Selects how the nodes evaluate event rules.
-    pub(crate) engine: fn(Planned) -> Planned,
+    pub(crate) generated_code: fn(Planned) -> Planned,
     pub(crate) limits: Option<Limits>,
     /// Doubts about the program and its files of facts.
     pub(crate) warnings: Vec<String>,
@@ -188,7 +188,7 @@ impl Deployment {
         let shortest = periods(&program).map(|(_, period)| period).min();
         Ok(Deployment {
             facts: facts.collect(),
-            engine: setup.engine.unwrap_or(std::convert::identity),
+            generated_code: setup.generated_code.unwrap_or(std::convert::identity),
             round_ns: given.or(shortest).unwrap_or(1_000_000_000),
             limits: setup.limits.clone(),
             warnings,

@@ -9,7 +9,7 @@ use boomfs_benches::measure::{machine, median, resident, timed, us};
 use boomfs_benches::plain::{Baseline, Create, ROOT};
 use boomfs_benches::rules::Rules;
 use boomfs_benches::settings;
-use boomfs_namenode::Engine;
+use boomfs_namenode::rules::with_generated_code;
 use overlog::node::Planned;
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn main() -> Result<()> {
     );
     let planned = Planned::new(Arc::new(boomfs_namenode::rules::program()?))?;
     let engines = settings::engines(vec![
-        ("generated", Engine::default().attach(planned.clone())),
+        ("generated", with_generated_code(planned.clone())),
         ("interpreted", planned),
     ])?;
     let loaded = engines

@@ -77,14 +77,6 @@ pub use boomfs_wire::{
     Partition, ReadOp, SessionId, Status, text::unescape,
 };
 
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    BackgroundClose as Closing, CopySource as Original, HasMoreParts as StillComes,
-    HeldLock as Held, LeasePeriod as Turn, LockOutcome as Locking, LockOwner as Locker,
-    WriteOutcome as Wrote, request_certificate as ask_admission,
-};
-
 #[cfg(test)]
 mod fake;
 #[cfg(test)]

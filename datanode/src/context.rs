@@ -69,7 +69,7 @@ pub(crate) struct Context {
     /// Verifies block access tokens.
     pub authorizer: Authorizer,
     /// Use plaintext connections to other DataNodes, and accept them from clients.
-    pub clear_data: bool,
+    pub plaintext_data: bool,
     /// Set after the first registration with a NameNode.
     pub is_registered: watch::Sender<bool>,
     suspects: Mutex<BTreeSet<BlockId>>,
@@ -98,7 +98,7 @@ impl Context {
         metrics: Arc<Metrics>,
         reporter: Arc<Reporter>,
         scrubber: Scrubber,
-        clear_data: bool,
+        plaintext_data: bool,
         address: String,
     ) -> Context {
         Context {
@@ -121,7 +121,7 @@ impl Context {
             partitions: Partitions::default(),
             executing: tokio::sync::Mutex::new(()),
             authorizer: Authorizer::default(),
-            clear_data,
+            plaintext_data,
             is_registered: watch::Sender::new(false),
             suspects: Mutex::new(BTreeSet::new()),
             idle: IdlePool::default(),
@@ -133,7 +133,7 @@ impl Context {
         match met {
             PeerAuth::Anybody => true,
             PeerAuth::Known(_) => !self.authorizer.is_revoked(met, None),
-            PeerAuth::InClear => self.clear_data,
+            PeerAuth::InClear => self.plaintext_data,
             PeerAuth::Stranger => false,
         }
     }
@@ -167,7 +167,7 @@ impl Context {
 
     /// Connects to another DataNode, for block data.
     pub async fn connect(&self, peer: &NodeAddr, deadline: Duration) -> Res<Downstream> {
-        let io = match self.clear_data {
+        let io = match self.plaintext_data {
             true => self.io.in_clear(),
             false => self.io.clone(),
         };

@@ -30,7 +30,7 @@ mod errno;
 mod error;
 mod link;
 mod metrics;
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutant;
 mod mutex;

@@ -1,4 +1,4 @@
-//! A deliberate bug that the simulation must detect. It exists only with the test feature `planted`.
+//! A deliberate bug that the simulation must detect. It exists only with the test feature `mutants`.
 
 use std::cell::Cell;
 

@@ -44,7 +44,7 @@ pub struct Config {
     pub scrub: Scrub,
     /// Use plaintext connections to other DataNodes, and accept them from clients. Block access tokens are still
     /// required.
-    pub clear_data: bool,
+    pub plaintext_data: bool,
 }
 
 impl Config {
@@ -114,7 +114,7 @@ impl DataNode {
             metrics,
             reporter,
             scrubber,
-            config.clear_data,
+            config.plaintext_data,
             addr.clone(),
         ));
         let stop = watch::Sender::new(false);

@@ -367,7 +367,7 @@ fn a_packet_that_was_damaged_on_the_way_is_refused() {
         let mut client = PeerConnection::to(&io, &nodes[0].addr).await;
         client.open(1, None, nodes).await;
         let packet = |checksums| ToDataNode::Packet {
-            parts: vec![Part {
+            parts: vec![PacketRange {
                 offset: 0,
                 length: 3,
                 checksums,
@@ -416,7 +416,7 @@ fn packet_writes_scattered_ranges_of_its_block() {
             expected[offset..offset + length].copy_from_slice(mine);
             rest = others;
         }
-        let packet = |parts: &[Part]| ToDataNode::Packet {
+        let packet = |parts: &[PacketRange]| ToDataNode::Packet {
             parts: parts.to_vec(),
             sync: false,
         };

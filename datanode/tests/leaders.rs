@@ -144,7 +144,7 @@ async fn write_block(world: &World, io: &Io, block: BlockId) -> Duration {
         grant: None,
     };
     let packet = ToDataNode::Packet {
-        parts: vec![Part {
+        parts: vec![PacketRange {
             offset: 0,
             length: 4,
             checksums: vec![crc32c::crc32c(b"data")],
@@ -300,24 +300,24 @@ fn revoked_peer_is_disconnected_and_cannot_reconnect() {
                 .unwrap();
             io.with_keys(Arc::new(Keys::new(&[own]).unwrap()))
         };
-        let namenode = with_badge("nn1", part::NAMENODE, 1);
+        let namenode = with_badge("nn1", role::NAMENODE, 1);
         let listener = namenode.listen("nn1:1").await.unwrap();
-        let _node = start(with_badge("dn", part::DATANODE, 30)).await;
+        let _node = start(with_badge("dn", role::DATANODE, 30)).await;
         let (mut leader, _) = Link::accept(&namenode, &listener).await;
         leader.welcome(1).await;
         leader.report().await;
         let second = Duration::from_secs(1);
         // Of a DataNode's number the last bit is left out.
-        for (part, number, revoked) in [(part::MOUNT, 70, 70), (part::DATANODE, 91, 45)] {
+        for (part, number, revoked) in [(role::MOUNT, 70, 70), (role::DATANODE, 91, 45)] {
             let io = with_badge("user", part, number);
-            let mut stream = io.connect("dn:9", part::DATANODE, second).await.unwrap();
+            let mut stream = io.connect("dn:9", role::DATANODE, second).await.unwrap();
             let answer = ask(&mut stream).await;
             assert_eq!(answer, Some(FromDataNode::Synced { failed: vec![] }));
             let numbers = vec![revoked];
             leader.say(FromNameNode::Revoked { numbers }).await;
             let end = io.timeout(second, read_message::<FromDataNode, _>(&mut stream));
             std::assert_matches!(end.await, Ok(Ok(None) | Err(_)));
-            let mut stream = io.connect("dn:9", part::DATANODE, second).await.unwrap();
+            let mut stream = io.connect("dn:9", role::DATANODE, second).await.unwrap();
             let Some(FromDataNode::Failed(failure)) = ask(&mut stream).await else {
                 panic!("it is let in")
             };

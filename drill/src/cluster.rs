@@ -5,7 +5,6 @@ mod partition;
 mod releases;
 
 use crate::disk::Disk;
-use crate::engines::Engines;
 use crate::hosts::{Hosts, Links};
 use crate::{Port, Process, eventually, identify};
 use anyhow::{Context, Result, bail};
@@ -139,12 +138,6 @@ impl Cluster {
     /// Bootstraps the first NameNode, adds the others, and starts the DataNodes.
     pub fn start(plan: &Plan) -> Result<Cluster> {
         Cluster::start_with(plan, None)
-    }
-
-    /// Like [`Cluster::start`].
-    #[deprecated(note = "there is one engine")]
-    pub fn start_on(plan: &Plan, _: &Engines) -> Result<Cluster> {
-        Cluster::start(plan)
     }
 
     /// Like [`Cluster::start`]. With `testbed`, each node has its own host and disk.

@@ -39,8 +39,6 @@ pub struct Comparison {
 pub struct State {
     /// Its ID.
     pub node: u64,
-    /// Its engine; `None` if its release does not report one.
-    pub engine: Option<String>,
     /// The digest of its replicated tables, in hexadecimal.
     pub digest: String,
 }
@@ -54,10 +52,7 @@ impl Comparison {
 
     /// One line for a report.
     pub fn text(&self) -> String {
-        let show = |state: &State| {
-            let engine = state.engine.as_deref().unwrap_or("engine unknown");
-            format!("NameNode {} ({engine}) {}", state.node, state.digest)
-        };
+        let show = |state: &State| format!("NameNode {} {}", state.node, state.digest);
         format!(
             "{} digests in partition {} after slot {}: {}",
             if self.is_equal() {
@@ -81,7 +76,7 @@ pub async fn compare(io: &Io, partition: u32, addrs: &[String]) -> Result<Option
         return Ok(None);
     }
     let started = io.mono_ns();
-    let (slot, mut namenodes) = loop {
+    let (slot, namenodes) = loop {
         match common_slot(io, addrs).await {
             Ok(found) => break found,
             Err(why) if Duration::from_nanos(io.mono_ns() - started) >= TIMEOUT => {
@@ -92,10 +87,6 @@ pub async fn compare(io: &Io, partition: u32, addrs: &[String]) -> Result<Option
             Err(_) => io.sleep(POLL).await,
         }
     };
-    for (state, addr) in namenodes.iter_mut().zip(addrs) {
-        let rows = query::<(String,)>(io, addr, "? sys_engine(Name);").await;
-        state.engine = rows.ok().and_then(|mut rows| Some(rows.pop()?.0));
-    }
     let comparison = Comparison {
         partition,
         slot,
@@ -140,7 +131,6 @@ fn latest(rows: &[(u64, u64, i64)], count: usize, first: u64) -> Option<(u64, Ve
         if states.iter().all(|state| state.node != node) {
             states.push(State {
                 node,
-                engine: None,
                 digest: format!("{digest:016x}"),
             });
         }
@@ -184,8 +174,8 @@ mod tests {
         let rows = [(1, 16, 5), (1, 32, -1), (1, 48, 7), (2, 16, 5), (2, 32, 6)];
         assert_eq!(
             compared(&rows, 10).unwrap(),
-            "different digests in partition 0 after slot 32: NameNode 1 (engine unknown) ffffffffffffffff, \
-             NameNode 2 (engine unknown) 0000000000000006"
+            "different digests in partition 0 after slot 32: NameNode 1 ffffffffffffffff, \
+             NameNode 2 0000000000000006"
         );
         assert!(compared(&rows[..4], 10).unwrap().starts_with("equal"));
     }

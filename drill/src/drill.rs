@@ -12,12 +12,12 @@ pub use crate::scenario::{
     ABOUT_KILL_PARTITION, ABOUT_LINEAGE, ABOUT_UPGRADE, KILL_PARTITION, LINEAGE, UPGRADE,
 };
 pub use crate::settings::{Options, Settings};
-pub use crate::{report::failovers, workload::OPERATION_TIMEOUT as OPERATION};
 pub use checks::{History, broken, by_directory};
 pub use upgrade::Upgrade;
 
 use crate::cluster::Cluster;
 use crate::hosts::Links;
+use crate::leaders;
 use crate::preload::PreloadedFiles;
 use crate::random::Random;
 use crate::report::{Loss, Report};
@@ -25,7 +25,6 @@ use crate::target::Target;
 use crate::tool::require_root;
 use crate::work_dir::WorkDir;
 use crate::workload::Shared;
-use crate::{Engines, leaders};
 use anyhow::{Context, Result, bail, ensure};
 use boomfs_client::{Client, Config};
 use boomfs_io::Io;
@@ -36,130 +35,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Runs a drill and passes messages to `progress`. If `stop` completes, undoes active faults and ends early.
-///
-/// # Errors
-/// The cluster fails to start or recover, or the drill is stopped. Data loss is returned in the report instead.
-pub fn run<'a>(
-    settings: &'a Settings,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_on(
-        settings,
-        Script::FaultPlan,
-        Engines::default(),
-        progress,
-        stop,
-    )
-}
-
-/// Like [`run`], but instead of following `settings.course`, aims each of `rounds` faults at an acknowledged write.
-///
-/// # Errors
-/// As for [`run`]. The drill must start its own cluster.
-pub fn run_lineage<'a>(
-    settings: &'a Settings,
-    rounds: u32,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_on(
-        settings,
-        Script::Lineage(rounds),
-        Engines::default(),
-        progress,
-        stop,
-    )
-}
-
-/// Like [`run`], but instead of following `settings.course`, upgrades the cluster.
-///
-/// # Errors
-/// As for [`run`], or the cluster does not behave as `docs/UPGRADES.md` says.
-pub fn run_upgrade<'a>(
-    settings: &'a Settings,
-    upgrade: &'a Upgrade,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_on(
-        settings,
-        Script::Upgrade(upgrade),
-        Engines::default(),
-        progress,
-        stop,
-    )
-}
-
-/// Like [`run`], but instead of following `settings.course`, takes a partition down `rounds` times.
-///
-/// # Errors
-/// As for [`run`]. The drill must start its own cluster.
-pub fn run_kill_partition<'a>(
-    settings: &'a Settings,
-    rounds: u32,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_on(
-        settings,
-        Script::KillPartition(rounds),
-        Engines::default(),
-        progress,
-        stop,
-    )
-}
-
-/// Runs any script.
-///
-/// # Errors
-/// As for the function that the script names.
-pub fn run_on<'a>(
-    settings: &'a Settings,
-    script: Script<'a>,
-    _: Engines,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    run_with(settings, script, None, progress, stop)
-}
-
-/// Like [`run_on`]. With `testbed`, a cluster that the drill starts has a host for each node and for the mount.
-///
-/// # Errors
-/// As for [`run_on`].
-pub fn run_with<'a>(
-    settings: &'a Settings,
-    script: Script<'a>,
-    testbed: Option<Links>,
-    progress: impl FnMut(&str) + 'a,
-    stop: impl Future<Output = &'static str> + 'a,
-) -> Boxed<'a, Result<Report>> {
-    let options = Options {
-        testbed,
-        ..Options::default()
-    };
-    run_with_options(
-        settings,
-        script,
-        options,
-        Box::new(progress),
-        Box::pin(stop),
-    )
-}
-
 /// What decides a drill's faults.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub enum Script<'a> {
-    /// See [`run`].
+    /// The fault plan of the settings.
     FaultPlan,
-    /// This many rounds; see [`run_lineage`].
+    /// This many faults, each aimed at an acknowledged write.
     Lineage(u32),
-    /// See [`run_upgrade`].
+    /// A rolling upgrade.
     Upgrade(&'a Upgrade),
-    /// This many rounds; see [`run_kill_partition`].
+    /// A partition is taken down this many times.
     KillPartition(u32),
 }
 
@@ -218,11 +104,11 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 type Progress<'a> = Box<dyn FnMut(&str) + 'a>;
 
-/// Like [`run_on`], with options.
+/// Runs a drill and passes messages to `progress`. If `stop` completes, undoes active faults and ends early.
 ///
 /// # Errors
-/// As for [`run_on`].
-pub fn run_with_options<'a>(
+/// The cluster fails to start or recover, or the drill is stopped. Data loss is returned in the report instead.
+pub fn run<'a>(
     settings: &'a Settings,
     script: Script<'a>,
     options: Options,

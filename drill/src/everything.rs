@@ -32,7 +32,6 @@ mod space;
 pub mod testbed;
 mod workload;
 
-use crate::Engines;
 use crate::cluster::Plan;
 use crate::digests::Comparison;
 use crate::hosts::Links;
@@ -78,8 +77,6 @@ pub struct Settings {
     pub namenodes: usize,
     /// The default replication factor.
     pub replication: u32,
-    /// Has no effect.
-    pub engines: Engines,
     /// In [`run_processes`], gives each node and client its own host, with these links.
     pub testbed: Option<Links>,
 }
@@ -93,7 +90,6 @@ impl Settings {
             faults: Vec::new(),
             namenodes: testbed::NAMENODES,
             replication: 2,
-            engines: Engines::default(),
             testbed: None,
         }
     }

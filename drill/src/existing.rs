@@ -1,7 +1,5 @@
 //! Fault injection on an existing cluster, using the commands in a cluster file.
 
-pub use ExistingCluster as Given;
-
 use crate::Process;
 use crate::action::Action;
 use anyhow::{Context, Result, bail, ensure};

@@ -21,7 +21,6 @@ mod disk;
 #[doc(hidden)]
 pub mod drill;
 mod elections;
-mod engines;
 #[doc(hidden)]
 pub mod everything;
 #[doc(hidden)]
@@ -66,10 +65,7 @@ mod work_dir;
 pub mod workload;
 
 #[doc(hidden)]
-pub use {append_log as log, existing as given, linearizability as linear};
-#[doc(hidden)]
 pub use {
-    engines::Engines,
     port::Port,
     process::Process,
     supervised::Supervised,

@@ -1,7 +1,5 @@
 //! Drill reports as text, JSON and self-contained HTML.
 
-pub use Distribution as Spread;
-
 use crate::application::{ApplicationReport, CommandReport};
 use crate::digests::Comparison;
 use crate::elections::{Failover, PHASES, Step};

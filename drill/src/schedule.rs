@@ -1,7 +1,5 @@
 //! The timing of faults.
 
-pub use {FaultPlan as Course, ScheduledFault as Due};
-
 use crate::scenario::Scenario;
 use anyhow::{Context, Result, bail, ensure};
 use std::path::Path;

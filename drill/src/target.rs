@@ -1,6 +1,6 @@
 //! A common interface for injecting faults into local and existing clusters.
 
-pub use crate::action::{Action, Action as Deed};
+pub use crate::action::Action;
 
 use crate::cluster::{Cluster, Running};
 use crate::existing::ExistingCluster;

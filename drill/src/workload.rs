@@ -1,7 +1,5 @@
 //! Clients that run random operations and record their history.
 
-pub use OpMix as Habit;
-
 use crate::append_log::{Appender, Log};
 use crate::history::{Operation, Recorder};
 use crate::model::{Answer, Op};

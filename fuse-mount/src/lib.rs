@@ -74,7 +74,7 @@ mod watchdog;
 pub use self::{
     acl::{decode as decode_acl, encode as encode_acl},
     connection::{Connection, Terms},
-    counters::{Call, Monitor, RequestStats, RequestStats as Served},
+    counters::{Call, Monitor, RequestStats},
     culprit::current_request,
     error::Error,
     flags::Flags,

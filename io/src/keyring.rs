@@ -1,8 +1,5 @@
 //! Credential files on the real filesystem.
 
-#[doc(hidden)]
-pub use default_dir as folder;
-
 use crate::trust::Credentials;
 use std::fs::{self, File};
 use std::io::{self, Write};

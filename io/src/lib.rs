@@ -42,9 +42,7 @@ pub use task::Boxed;
 pub use {
     disk_probe::DiskProbe,
     file::{DirItem, File, LockGuard, Open, Space},
-    mac as seal,
     meter::Meter,
-    net::PeerAuth as Met,
     net::{Listener, PeerAuth, ReadHalf, Stream, WriteHalf},
     node::Elapsed,
     output::OutputBuffer,
@@ -53,6 +51,5 @@ pub use {
     shortage::{is_full, is_shortage, shortage_errno},
     task::{boxed, spawn},
     task_thread::TaskThread,
-    unauthenticated::{ConnectionSlot as Place, UnauthenticatedSlots as Strangers},
     unauthenticated::{ConnectionSlot, UnauthenticatedSlots},
 };

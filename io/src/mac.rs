@@ -1,7 +1,5 @@
 //! Message authentication codes (HMAC-SHA-256, RFC 2104).
 
-pub use {Mac as Seal, MacKey as SealingKey};
-
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key, Tag, sign};
 use std::fmt;

@@ -8,9 +8,7 @@ mod authority;
 mod validity;
 
 #[doc(hidden)]
-pub use authority::{Authority, CERTIFICATE_LIFETIME, CERTIFICATE_LIFETIME as LIFE, issue_time_ns};
-#[doc(hidden)]
-pub use {Principal as Badge, PrivateKey as Secret};
+pub use authority::{Authority, CERTIFICATE_LIFETIME, issue_time_ns};
 
 use pem::Pem;
 use rcgen::{KeyPair, PKCS_ED25519};

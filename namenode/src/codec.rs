@@ -19,9 +19,8 @@ pub mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use Observation as Said;
 pub use conn_id::ConnId;
-pub use error::{RulesMismatch, RulesMismatch as Misfit};
+pub use error::RulesMismatch;
 pub use peer_events::PeerEvents;
 
 use overlog::ir::{Program, RelId, RelKind};

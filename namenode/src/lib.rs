@@ -16,7 +16,6 @@ pub mod mutant;
 pub mod policy;
 #[doc(hidden)]
 pub mod queries;
-mod rule_engine;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
@@ -29,10 +28,6 @@ pub mod trace;
 #[doc(hidden)]
 pub use metrics::Metrics;
 #[doc(hidden)]
-pub use mutant as planted;
-#[doc(hidden)]
-pub use rule_engine::Engine;
-#[doc(hidden)]
 pub use server::{Config, Reads, Server, ServerError, Timing, check_new, format};
 #[doc(hidden)]
-pub use store::{StoreError, record::BootstrapSettings, record::Founding};
+pub use store::{StoreError, record::BootstrapSettings};

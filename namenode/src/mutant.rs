@@ -1,12 +1,10 @@
 //! Mutants: deliberate bugs that the tests must detect.
 //!
-//! They exist only with the test feature `planted`. A test activates one for the NameNodes on its own thread.
-//! For a NameNode process, it sets `BOOMFS_PLANTED_RULE` to `ORIGINAL=>REPLACEMENT`.
+//! They exist only with the test feature `mutants`. A test activates one for the NameNodes on its own thread.
+//! For a NameNode process, it sets `BOOMFS_MUTANT_RULE` to `ORIGINAL=>REPLACEMENT`.
 //!
 //! The same feature lets a process stand in for the next release, to test upgrades without a second build.
-//! `BOOMFS_PLANTED_LEVEL` holds additional rules, and raises the supported rule level and directory format by one.
-
-pub use Mutant as Mistake;
+//! `BOOMFS_MUTANT_LEVEL` holds additional rules, and raises the supported rule level and directory format by one.
 
 /// A mutation of the server or the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,17 +33,17 @@ pub enum Mutant {
     Rules(&'static [(&'static str, &'static str)]),
 }
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 mod thread {
     use super::Mutant;
     use std::cell::Cell;
     use std::sync::LazyLock;
 
     static INHERITED: LazyLock<Option<String>> =
-        LazyLock::new(|| std::env::var("BOOMFS_PLANTED_RULE").ok());
+        LazyLock::new(|| std::env::var("BOOMFS_MUTANT_RULE").ok());
 
     static NEXT_LEVEL: LazyLock<Option<String>> =
-        LazyLock::new(|| std::env::var("BOOMFS_PLANTED_LEVEL").ok());
+        LazyLock::new(|| std::env::var("BOOMFS_MUTANT_LEVEL").ok());
 
     thread_local! {
         static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
@@ -69,19 +67,19 @@ mod thread {
     }
 }
 
-#[cfg(feature = "planted")]
-pub use thread::{activate, activate as plant};
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
+pub use thread::activate;
+#[cfg(feature = "mutants")]
 pub(crate) use thread::{active_mutant, next_level};
 
 /// Always `None` without the feature.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 pub(crate) const fn active_mutant() -> Option<Mutant> {
     None
 }
 
 /// Always `None` without the feature.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 pub(crate) const fn next_level() -> Option<&'static str> {
     None
 }

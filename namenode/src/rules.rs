@@ -84,7 +84,12 @@ pub fn text() -> String {
 /// # Errors
 /// A rule cannot be planned.
 pub fn planned(program: Program) -> Result<Planned, RunError> {
-    Ok(Planned::new(Arc::new(program))?.compiled(&boomfs_rules::COMPILED))
+    Planned::new(Arc::new(program)).map(with_generated_code)
+}
+
+/// Attaches the generated code if the program is the NameNode's.
+pub fn with_generated_code(planned: Planned) -> Planned {
+    planned.compiled(&boomfs_rules::RULES)
 }
 
 /// The checked program that a NameNode runs.

@@ -58,7 +58,6 @@ pub use error::ServerError;
 pub use timing::Timing;
 
 use crate::metrics::Metrics;
-use crate::rule_engine::Engine;
 use boomfs_io::{Io, watch};
 use boomfs_wire::ClusterId;
 use engine::Stop;
@@ -135,20 +134,6 @@ impl Server {
         Server::start_with(io, config, rule_set).await
     }
 
-    /// Like [`Server::start_with_options`].
-    ///
-    /// # Errors
-    /// As [`Server::start`].
-    #[deprecated(note = "there is one engine")]
-    pub async fn start_on(
-        io: Io,
-        config: Config,
-        queries: QueryOptions,
-        _: Engine,
-    ) -> Result<Server, ServerError> {
-        Server::start_with_options(io, config, queries).await
-    }
-
     /// Calls `rule_set` on the engine's thread. Compiling frees more memory than it keeps, and the allocator reuses
     /// that only on the same thread.
     async fn start_with(
@@ -182,15 +167,6 @@ impl Server {
     ) -> Result<Server, ServerError> {
         let own = RuleSet::own()?;
         Server::start_local_with(io, config, RuleSet { timing, ..own }).await
-    }
-
-    /// Like [`Server::start_local`].
-    ///
-    /// # Errors
-    /// As [`Server::start`].
-    #[deprecated(note = "there is one engine")]
-    pub async fn start_local_on(io: Io, config: Config, _: Engine) -> Result<Server, ServerError> {
-        Server::start_local(io, config).await
     }
 
     async fn start_local_with(

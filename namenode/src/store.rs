@@ -24,9 +24,8 @@ pub mod segment;
 mod tests;
 mod upgrade;
 
-pub use DataDir as Folder;
 pub use error::StoreError;
-pub use format::{FormatPurpose, FormatPurpose as Purpose};
+pub use format::FormatPurpose;
 pub(crate) use layout::SharedDir;
 pub use layout::{Layout, Options, PARTITION};
 

@@ -12,7 +12,7 @@ mod tables;
 mod values;
 
 pub use crate::functions::fast::{has as contains, length as size, range};
-pub use agenda::{Agenda, StageAgenda, Stages};
+pub use agenda::{StageAgenda, Stages};
 pub use effects::Effects;
 pub use groups::{Count, Distinct, Extreme, Greatest, Groups, Least, List, Set, Sum};
 pub use rows::{Event, Index, Rows, Shape};
@@ -23,12 +23,7 @@ pub use values::{
     nth, numbered, parts, same, shl, shr, tail, take, take_bool, take_int, take_many, typed,
 };
 
-use crate::ir::{RelId, RuleId};
-use crate::packed::Row;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The input events of a tick.
-pub type Inputs = BTreeMap<RelId, BTreeSet<Row>>;
+use crate::ir::RuleId;
 
 /// The event rules of a program, compiled.
 pub trait Rules: Send + Sync {
@@ -43,15 +38,6 @@ pub trait Rules: Send + Sync {
     ) -> Option<&'t mut dyn Region<'t>> {
         None
     }
-
-    /// Generated code returns `None`, which means that the dataflow must run the tick.
-    #[deprecated(note = "use `Node::run`")]
-    fn tick<'t>(
-        &self,
-        tables: &'t Tables<'_>,
-        inputs: &'t Inputs,
-        effects: &mut Effects<'_>,
-    ) -> Option<()>;
 }
 
 /// The rules of a region, and the rows of its events in one tick. Events and stages are numbered within the region.

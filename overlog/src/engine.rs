@@ -25,13 +25,4 @@ pub mod state;
 pub mod statistics;
 pub mod tables;
 pub mod views;
-pub mod watch;
 pub mod write_buffer;
-
-pub use {dataflows as flows, interpreter as machine, write_buffer as recent};
-
-/// Released paths of items that are defined elsewhere.
-pub mod query {
-    pub use crate::engine::snapshot::Snapshot;
-    pub use crate::query::{Budget, Progress, Query};
-}

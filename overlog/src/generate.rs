@@ -76,8 +76,6 @@ impl Rules for Compiled {
     fn region<'t>(&self, number: usize, t: &'t Tables<'_>) -> Option<&'t mut dyn Region<'t>> {
         match number { REGIONS_ => None }
     }
-
-    fn tick<'t>(&self, _: &'t Tables<'_>, _: &'t Inputs, _: &mut Effects<'_>) -> Run { None }
 }
 ";
 

@@ -99,20 +99,9 @@ impl Planned {
         }
     }
 
-    #[must_use]
-    #[deprecated(note = "every program runs as a dataflow")]
-    pub fn dataflow(self) -> Planned {
-        self
-    }
-
     /// Whether its event rules run as compiled code.
     pub fn is_compiled(&self) -> bool {
         self.rules.is_some()
-    }
-
-    #[deprecated(note = "every program runs as a dataflow")]
-    pub fn is_dataflow(&self) -> bool {
-        true
     }
 
     /// The operators of the program's dataflows: that of its event rules, and those of its kept views.

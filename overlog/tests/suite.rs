@@ -27,7 +27,6 @@ mod suite {
     mod planner;
     mod properties;
     mod provenance;
-    mod released;
     mod replication;
     mod rollups;
     mod rules;

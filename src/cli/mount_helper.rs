@@ -114,7 +114,7 @@ impl HelperArgs {
         }
         for word in words.iter().map(String::as_str) {
             match word.split_once('=') {
-                None if ["insecure", "clear-data", "plaintext-data"].contains(&word) => {
+                None if ["insecure", "plaintext-data"].contains(&word) => {
                     out.push(format!("--{word}").into())
                 }
                 Some(("log" | "timeout" | "token", _)) => out.push(format!("--{word}").into()),

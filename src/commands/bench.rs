@@ -19,13 +19,8 @@ pub struct Args {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// Directory to compare with, usually on a local disk
-    #[arg(
-        long,
-        visible_alias = "baseline",
-        value_name = "DIR",
-        default_value = "/var/tmp"
-    )]
-    beside: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    baseline: PathBuf,
     /// Maximum total time of the measurements, without preparation
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = parse::seconds)]
     time: Duration,
@@ -70,7 +65,7 @@ fn measure(args: &Args) -> anyhow::Result<()> {
         "directories",
         "threads",
         &args.dir.display().to_string(),
-        &args.beside.display().to_string(),
+        &args.baseline.display().to_string(),
         "ratio",
     ]);
     let mut counts = vec![1, usize::from(args.threads)];
@@ -81,7 +76,7 @@ fn measure(args: &Args) -> anyhow::Result<()> {
     for directories in ["existing", "new"] {
         let scratch =
             |dir, side| Scratch::create(dir, &format!("{directories}-{side}"), args.files.into());
-        let sides = [scratch(&args.dir, 0)?, scratch(&args.beside, 1)?];
+        let sides = [scratch(&args.dir, 0)?, scratch(&args.baseline, 1)?];
         for side in &sides {
             for (work, _, threads) in &tests {
                 side.prepare(*work, *threads)?;

@@ -5,7 +5,7 @@ mod init;
 use crate::errors::usage;
 use crate::host::Signals;
 use crate::log::note;
-use crate::options::{EngineFlag, Reads, TimingFlags, parse};
+use crate::options::{Reads, TimingFlags, parse};
 use crate::output;
 use anyhow::{Context, bail};
 use boomfs_drill::cluster::Plan;
@@ -93,9 +93,6 @@ pub struct Args {
     reads: Reads,
     #[command(flatten)]
     timing: TimingFlags,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Number of concurrent clients, in addition to one read-only client
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
@@ -382,8 +379,7 @@ async fn drill(
     options.seed = args.seed;
     options.namenode_args = args.timing.arguments();
     options.max_failover = args.max_failover;
-    let report =
-        drill::run_with_options(&settings, script, options, Box::new(tell), Box::pin(stop)).await?;
+    let report = drill::run(&settings, script, options, Box::new(tell), Box::pin(stop)).await?;
     if let Some(path) = &args.html {
         write(path, &report.html())?;
     }

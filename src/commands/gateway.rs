@@ -24,7 +24,7 @@ pub struct Args {
     #[arg(long)]
     local_accounts: bool,
     /// Transfer block data unencrypted to DataNodes that allow it. Use it only on a trusted network
-    #[arg(long, alias = "clear-data")]
+    #[arg(long)]
     plaintext_data: bool,
     #[command(flatten)]
     cluster: ClusterOptions,

@@ -5,9 +5,7 @@ use crate::host::{self, Owner, Signals};
 use crate::http::{self, metrics};
 use crate::log::note;
 use crate::options::token::Token;
-use crate::options::{
-    self, AuthOptions, ClusterOptions, EngineFlag, QueryFlags, Reads, TimingFlags, parse,
-};
+use crate::options::{self, AuthOptions, ClusterOptions, QueryFlags, Reads, TimingFlags, parse};
 use crate::{connection, credentials, data_dir, errors, output};
 use anyhow::{Context, bail};
 use boomfs_client::{Client, Identity, NodeId};
@@ -62,9 +60,6 @@ struct Run {
     /// How the leader verifies its leadership before serving a read
     #[arg(long, value_enum, default_value_t = Reads::Lease)]
     reads: Reads,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Size of a metadata log segment; one spare segment is preallocated [default: 16MiB]
     #[arg(long, value_name = "BYTES", value_parser = parse::log_segment)]
     log_segment: Option<u64>,

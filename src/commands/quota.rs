@@ -16,18 +16,13 @@ pub struct Args {
     #[arg(value_name = "PATH")]
     path: Option<RemotePath>,
     /// Maximum number of files and directories, including PATH itself; 0 means unlimited [default: unchanged]
-    #[arg(
-        long,
-        visible_alias = "max-files",
-        value_name = "NUMBER",
-        requires = "path"
-    )]
-    files: Option<u64>,
+    #[arg(long, value_name = "NUMBER", requires = "path")]
+    max_files: Option<u64>,
     /// Maximum total file size before replication, such as 500M or 2T; 0 means unlimited [default: unchanged]
-    #[arg(long, visible_alias = "max-bytes", value_name = "SIZE", requires = "path", value_parser = parse::bytes)]
-    bytes: Option<u64>,
+    #[arg(long, value_name = "SIZE", requires = "path", value_parser = parse::bytes)]
+    max_bytes: Option<u64>,
     /// Remove both limits
-    #[arg(long, requires = "path", conflicts_with_all = ["files", "bytes"])]
+    #[arg(long, requires = "path", conflicts_with_all = ["max_files", "max_bytes"])]
     none: bool,
     /// Print one JSON object per quota
     #[arg(long, conflicts_with = "path")]
@@ -46,9 +41,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let client = connection::observe(&args.cluster, "quota", false).await?;
         return connection::close(&client, list(&client, args.json).await).await;
     };
-    if !args.none && args.files.is_none() && args.bytes.is_none() {
+    if !args.none && args.max_files.is_none() && args.max_bytes.is_none() {
         return Err(errors::usage(
-            "setting a quota requires --files NUMBER, --bytes SIZE or --none; omit PATH to list quotas",
+            "setting a quota requires --max-files NUMBER, --max-bytes SIZE or --none; omit PATH to list quotas",
         ));
     }
     let client = connection::connect(&args.cluster, "quota").await?;
@@ -64,8 +59,8 @@ async fn set(client: &Client, path: &RemotePath, args: &Args) -> anyhow::Result<
     let now: Vec<(u64, u64)> = rows(client, &query).await?;
     let now = now.first().filter(|_| !args.none);
     let now = now.copied().unwrap_or_default();
-    let files = args.files.unwrap_or(now.0);
-    let bytes = args.bytes.unwrap_or(now.1);
+    let files = args.max_files.unwrap_or(now.0);
+    let bytes = args.max_bytes.unwrap_or(now.1);
     let mut setting = std::pin::pin!(set_and_count(client, &caller, dir, files, bytes));
     let progress = ProgressBar::new_spinner();
     loop {

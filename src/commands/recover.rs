@@ -2,7 +2,7 @@
 
 use crate::credentials::read_authority;
 use crate::host::Owner;
-use crate::options::{EngineFlag, parse};
+use crate::options::parse;
 use crate::recovery::target::Target;
 use crate::recovery::{self, dir_kind};
 use anyhow::{Context, ensure};
@@ -20,9 +20,6 @@ pub struct Args {
     /// Address under which the NameNode is listed [default: as before]
     #[arg(long, value_name = "ADDR", value_parser = parse::namenode)]
     advertise: Option<String>,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,

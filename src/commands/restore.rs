@@ -4,7 +4,7 @@ mod review;
 
 use crate::credentials::read_authority;
 use crate::errors::usage;
-use crate::options::{EngineFlag, parse};
+use crate::options::parse;
 use crate::recovery;
 use crate::recovery::target::Target;
 use anyhow::{bail, ensure};
@@ -44,9 +44,6 @@ struct Restore {
     /// Refuse a backup of any other cluster; `boomfs status` and `boomfs backup` print the ID
     #[arg(long, value_name = "ID", value_parser = |id: &str| u64::from_str_radix(id, 16))]
     cluster: Option<u64>,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,

@@ -17,19 +17,19 @@ pub struct Args {
     /// gateway for an HDFS gateway, observer for an observer,
     /// guest for a restricted mount with root squash, user for a single user, admin for full control
     #[arg(value_name = "ROLE", value_parser = ROLES)]
-    part: String,
+    role: String,
     /// For role user: the user name or UID, looked up on this machine
-    #[arg(value_name = "NAME", required_if_eq("part", role::USER))]
+    #[arg(value_name = "NAME", required_if_eq("role", role::USER))]
     name: Option<String>,
     /// For role user or guest: export only this directory, as the client's root
     #[arg(long, value_name = "PATH")]
     dir: Option<RemotePath>,
     /// For role guest: allowed range of UIDs and GIDs; other IDs map to nobody [default: all except 0]
-    #[arg(long, visible_alias = "id-range", value_name = "FIRST-LAST", value_parser = users)]
-    users: Option<AllowedUsers>,
+    #[arg(long, value_name = "FIRST-LAST", value_parser = users)]
+    id_range: Option<AllowedUsers>,
     /// For role guest: disable root squash, so that root keeps its privileges in the exported directory
-    #[arg(long, visible_alias = "no-root-squash", conflicts_with = "users")]
-    root: bool,
+    #[arg(long, conflicts_with = "id_range")]
+    no_root_squash: bool,
     /// For role user or guest: deny all modifications
     #[arg(long)]
     read_only: bool,
@@ -37,14 +37,8 @@ pub struct Args {
     #[arg(long)]
     queries: bool,
     /// Time until the token expires
-    #[arg(
-        long,
-        visible_alias = "ttl",
-        value_name = "SECONDS",
-        default_value = "3600"
-    )]
-    #[arg(value_parser = parse::seconds)]
-    life: Duration,
+    #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = parse::seconds)]
+    ttl: Duration,
     #[command(flatten)]
     cluster: ClusterOptions,
 }
@@ -66,15 +60,15 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
 
 /// Rejects options that do not apply to the role.
 fn check(args: &Args) -> Result<(), &'static str> {
-    if args.name.is_some() && args.part != role::USER {
+    if args.name.is_some() && args.role != role::USER {
         return Err("NAME applies only to role user");
     }
     let is_limited = args.dir.is_some() || args.read_only || args.queries;
-    if is_limited && !role::LIMITED.contains(&args.part.as_str()) {
+    if is_limited && !role::LIMITED.contains(&args.role.as_str()) {
         return Err("--dir, --read-only and --queries apply only to the roles guest and user");
     }
-    if (args.users.is_some() || args.root) && args.part != role::GUEST {
-        return Err("--users (--id-range) and --root (--no-root-squash) apply only to role guest");
+    if (args.id_range.is_some() || args.no_root_squash) && args.role != role::GUEST {
+        return Err("--id-range and --no-root-squash apply only to role guest");
     }
     Ok(())
 }
@@ -102,7 +96,7 @@ fn user(name: &str) -> anyhow::Result<Caller> {
 
 /// The restrictions of a user or guest certificate.
 async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<Option<Limits>> {
-    if !role::LIMITED.contains(&args.part.as_str()) {
+    if !role::LIMITED.contains(&args.role.as_str()) {
         return Ok(None);
     }
     let dir = match &args.dir {
@@ -115,9 +109,9 @@ async fn limits(client: &boomfs_client::Client, args: &Args) -> anyhow::Result<O
     Ok(Some(Limits {
         whom: match &args.name {
             Some(name) => AllowedUsers::One(user(name)?),
-            None if args.root => AllowedUsers::Everybody,
+            None if args.no_root_squash => AllowedUsers::Everybody,
             None => args
-                .users
+                .id_range
                 .clone()
                 .unwrap_or(AllowedUsers::Among(1, u32::MAX - 1)),
         },
@@ -142,10 +136,10 @@ async fn make(
     let caller = host::caller()?;
     let limits = limits(client, args).await?;
     client
-        .make_token(&caller, &secret, &args.part, args.life, limits)
+        .make_token(&caller, &secret, &args.role, args.ttl, limits)
         .await?;
     Ok(Token {
-        part: args.part.clone(),
+        part: args.role.clone(),
         secret,
         authority,
     })

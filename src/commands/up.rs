@@ -11,7 +11,7 @@ use crate::host::journals::JournalDir;
 use crate::host::{self, Signals, mountpoint, users};
 use crate::http::{self, metrics};
 use crate::log::note;
-use crate::options::{self, EngineFlag, QueryFlags, RemotePath, hdfs, parse};
+use crate::options::{self, QueryFlags, RemotePath, hdfs, parse};
 use crate::{connection, errors, output};
 use anyhow::{Context, anyhow, bail};
 use boomfs_client::{At, Caller, Client, Config, Ino, SetAttr, Status};
@@ -63,9 +63,6 @@ pub struct Args {
     /// Block size for a new cluster: a multiple of 4KiB, at most 1GiB [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = parse::block_size)]
     block_size: Option<u64>,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Run without authentication or encryption; anyone who can connect has full access
     #[arg(long)]
     insecure: bool,
@@ -276,7 +273,7 @@ async fn start(
             config.site.host = host::name();
             config.reserve = Some(RESERVE);
             // Block data travels only over loopback.
-            config.clear_data = true;
+            config.plaintext_data = true;
             let io = issuer.member(&config.data, role::DATANODE)?;
             data_dir::restrict_to_owner(&config.data, &data_dir::DATANODE_PRIVATE);
             credentials::spawn_renewal(

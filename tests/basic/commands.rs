@@ -49,7 +49,7 @@ fn bad_command_lines_have_exit_code_2() -> Result<()> {
             &["token", "mount", "--read-only"],
             "apply only to the roles guest and user",
         ),
-        (&["quota", "/d"], "--files NUMBER"),
+        (&["quota", "/d"], "--max-files NUMBER"),
         // ID 0 would add a member instead of replacing one.
         (&["namenode", "replace", "0", "h:1"], "0 is not in 1.."),
         (&["fs", "chmod", "rwx", "/f"], "invalid mode"),

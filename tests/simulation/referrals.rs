@@ -90,7 +90,6 @@ fn a_follower_answers_long_queries_on_replicated_state_with_the_latest_changes()
             ("? r(Name) :- dentry(_, Name, _, _);".to_owned(), (5, false)),
             (long("leading(Name)"), (1, false)),
             (long("up(Name)"), (1, false)),
-            (long("sys_engine(Name)"), (1, false)),
             (
                 long("inode(1, Uid: Uid), Name := user_name(Uid)"),
                 (1, false),

@@ -155,7 +155,7 @@ fn join_token_enrolls_a_peer_only_once() -> Result<()> {
     for command in [
         &["token", "mount"][..],
         &["revoke", "5"],
-        &["quota", "/", "--files", "1"],
+        &["quota", "/", "--max-files", "1"],
         &["datanode", "remove", "1", "--force"],
         &["namenode", "remove", "1"],
         &["lost", "--forget", "1"],
@@ -238,7 +238,7 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     mount.stop(MINUTE)?;
 
     // Root and IDs outside the range map to nobody.
-    let (_, place, mut mount) = mounted("several", &["guest", "--users", "1-2"])?;
+    let (_, place, mut mount) = mounted("several", &["guest", "--id-range", "1-2"])?;
     let script = "one() { setpriv --reuid $1 --regid $1 --clear-groups sh -c \"umask 077; $2\"; }; \
         cat open/root || echo no; ls secret || echo no; touch new || echo no; \
         echo root >open/nobodys; stat -c %u:%g open/nobodys; chown 1 open/nobodys || echo no; \
@@ -250,8 +250,9 @@ fn user_certificate_cannot_impersonate_and_guest_is_confined() -> Result<()> {
     ensure!(said == right, "{said}");
     mount.stop(MINUTE)?;
 
-    // `--root` disables root squash.
-    let (there, place, mut mount) = mounted("trusted", &["guest", "--root", "--queries"])?;
+    // `--no-root-squash` disables root squash.
+    let (there, place, mut mount) =
+        mounted("trusted", &["guest", "--no-root-squash", "--queries"])?;
     let said = env.sh(&place, "cat secret/file; touch new; stat -c %u new; rm new")?;
     ensure!(said == "hidden\n0\n", "{said}");
     let said = there.ran(&env, &query)?;

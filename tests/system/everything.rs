@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 fn synced_data_survives_a_rolled_back_datanode_a_crashed_mount_and_gateway_restarts() -> Result<()>
 {
     require_fuse!();
-    let args = "drill everything --namenodes 1 --engine mixed --rounds 3 --faults roll-back-datanode,crash-client,restart-gateways --json -";
+    let args = "drill everything --namenodes 1 --rounds 3 --faults roll-back-datanode,crash-client,restart-gateways --json -";
     let output = test_env()?
         .boomfs(&args.split(' ').collect::<Vec<_>>())?
         .ok()?;

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use boomfs_client::{At, Caller, Client, Config, Ino, NodeId};
 use boomfs_drill::cluster::{Cluster, Plan};
 use boomfs_drill::digests::{Comparison, compare};
-use boomfs_drill::drill::{Script, Settings, run_with};
+use boomfs_drill::drill::{Options, Script, Settings, run};
 use boomfs_drill::report::Report;
 use boomfs_drill::scenario::Scenario;
 use boomfs_drill::schedule::FaultPlan;
@@ -55,38 +55,27 @@ fn drill_report(scenario: Scenario, namenodes: usize, rounds: u32) -> Result<Rep
         },
     };
     let tell = |line: &str| println!("{line}");
-    let report = runtime()?.block_on(run_with(
+    let report = runtime()?.block_on(run(
         &settings,
         Script::FaultPlan,
-        None,
-        tell,
-        std::future::pending(),
+        Options::default(),
+        Box::new(tell),
+        Box::pin(std::future::pending()),
     ))?;
     println!("{}", report.text());
     ensure!(report.is_clean(), "{}", report.text());
     Ok(report)
 }
 
-/// The engines of a partition's NameNodes, after checking that their digests are equal.
-fn engines_with_equal_digests(comparison: &Comparison) -> Vec<&str> {
-    let states = &comparison.namenodes;
-    assert!(
-        states.is_sorted_by(|a, b| a.digest == b.digest),
-        "{comparison:?}"
-    );
-    states
-        .iter()
-        .filter_map(|state| state.engine.as_deref())
-        .collect()
+fn assert_three_equal_digests(comparison: &Comparison) {
+    let digests = Vec::from_iter(comparison.namenodes.iter().map(|state| &state.digest));
+    assert_eq!(digests, [digests[0]; 3]);
 }
 
 #[test]
 fn repeated_leader_kills_lose_nothing_and_leave_equal_digests() -> Result<()> {
     let report = drill_report(Scenario::KillLeader, 3, 4)?;
-    assert_eq!(
-        engines_with_equal_digests(&report.digests[0]),
-        ["dataflow"; 3]
-    );
+    assert_three_equal_digests(&report.digests[0]);
     Ok(())
 }
 
@@ -349,10 +338,7 @@ fn a_tree_is_copied_while_leaders_are_killed() -> Result<()> {
     let found = differences(&source, &place.join("copy"))?;
     ensure!(found.is_empty(), "{found:?}");
     let compared = runtime.block_on(compare(&cluster.io()?, 0, &cluster.addrs()))?;
-    assert_eq!(
-        engines_with_equal_digests(&compared.unwrap()),
-        ["dataflow"; 3]
-    );
+    assert_three_equal_digests(&compared.unwrap());
     process.stop(Duration::from_secs(60))
 }
 

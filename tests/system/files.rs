@@ -143,7 +143,7 @@ fn directory_quota_is_enforced() -> Result<()> {
     let up = Up::start(&env, &["--datanodes", "1", "--block-size", "1MiB"])?;
     // The mount holds a delegation for the new directory.
     env.sh(&up.mount, "mkdir -p work/old; echo old >work/old/file")?;
-    let quota = ["quota", "/work", "--files", "8", "--bytes", "3M"];
+    let quota = ["quota", "/work", "--max-files", "8", "--max-bytes", "3M"];
     up.boomfs(&quota)?;
     let script = "cd work; for n in 1 2 3 4 5 6 7 8; do mkdir $n || break; done 2>&1 | grep -o quota; ls | wc -l; \
         rmdir 4 5; echo new >old/file; dd if=/dev/zero of=big bs=1M count=9 2>&1 | grep -o quota | head -n 1; \
@@ -156,9 +156,9 @@ fn directory_quota_is_enforced() -> Result<()> {
     let shown = up.boomfs(&["quota", "--json"])?;
     ensure!(shown.contains(r#""files":8,"#), "{shown}");
     // An omitted limit stays unchanged.
-    let now = up.boomfs(&["quota", "/work", "--bytes", "4M"])?;
+    let now = up.boomfs(&["quota", "/work", "--max-bytes", "4M"])?;
     ensure!(now == "/work: files: 8, bytes: 4.0 MiB\n", "{now}");
-    let now = up.boomfs(&["quota", "/work", "--files", "0"])?;
+    let now = up.boomfs(&["quota", "/work", "--max-files", "0"])?;
     ensure!(now == "/work: files: unlimited, bytes: 4.0 MiB\n", "{now}");
     up.boomfs(&["quota", "/work", "--none"])?;
     env.sh(&up.mount, "mkdir work/9 && mv work/far .")?;
@@ -172,7 +172,7 @@ fn the_data_of_a_refused_write_is_never_returned() -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1", "--block-size", "1MiB"])?;
     env.sh(&up.mount, "mkdir work")?;
-    up.boomfs(&["quota", "/work", "--bytes", "1M"])?;
+    up.boomfs(&["quota", "/work", "--max-bytes", "1M"])?;
     env.sh(&up.mount, "head -c 1M /dev/zero >work/full")?;
     let path = up.mount.join("work/lost");
     let file = File::create(&path)?;

@@ -118,7 +118,11 @@ fn a_killed_worker_of_a_restricted_mount_is_replaced_in_each_partition() -> Resu
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "1", "--partition", "/new"])?;
     up.sh("mkdir old; chmod 777 old new")?;
-    let mut guest = mount_guest(&env, &up, &up.boomfs(&["token", "guest", "--root"])?)?;
+    let mut guest = mount_guest(
+        &env,
+        &up,
+        &up.boomfs(&["token", "guest", "--no-root-squash"])?,
+    )?;
     kill_workers_during_calls(&up, &guest, &env.path("guest"))?;
     guest.stop(MINUTE)?;
     up.stop()

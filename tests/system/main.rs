@@ -21,7 +21,6 @@ mod delegations;
 mod disks;
 mod docs;
 mod drills;
-mod engines;
 mod erasure;
 mod everything;
 mod expiry;

@@ -243,7 +243,7 @@ fn the_counterexample_of_a_mutant_reproduces_on_processes() -> Result<()> {
     let mutant = env.path("mutant");
     std::fs::write(
         &mutant,
-        format!("#!/bin/sh\nBOOMFS_PLANTED_RULE='{from}=>{to}' exec '{BOOMFS}' \"$@\"\n"),
+        format!("#!/bin/sh\nBOOMFS_MUTANT_RULE='{from}=>{to}' exec '{BOOMFS}' \"$@\"\n"),
     )?;
     std::fs::set_permissions(&mutant, std::fs::Permissions::from_mode(0o755))?;
     ensure!(

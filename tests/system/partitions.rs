@@ -335,7 +335,7 @@ fn quorum_loss_in_one_partition_does_not_affect_the_others() -> Result<()> {
     );
     for partition in 0..2 {
         let start = format!("equal digests in partition {partition} ");
-        let has_all = |line: &str| line.matches("(dataflow)").count() == 3;
+        let has_all = |line: &str| line.matches("NameNode").count() == 3;
         ensure!(
             ran.stdout
                 .lines()

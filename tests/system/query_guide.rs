@@ -9,8 +9,8 @@ const GUIDE: &str = include_str!("../../docs/QUERIES.md");
 
 const TREE: &str = r#"
     mkdir -p data/logs/a/b/c/d/e database home/ann home/bob full roomy
-    "$BOOMFS" quota --data "$DATA" /full --bytes 100M
-    "$BOOMFS" quota --data "$DATA" /roomy --bytes 100M
+    "$BOOMFS" quota --data "$DATA" /full --max-bytes 100M
+    "$BOOMFS" quota --data "$DATA" /roomy --max-bytes 100M
     for i in 1 2 3 4 5 6; do
         head -c ${i}001 /dev/zero > home/ann/$i.txt
         head -c ${i}502 /dev/zero > data/logs/$i.log
@@ -19,7 +19,7 @@ const TREE: &str = r#"
     done
     head -c 3000000 /dev/zero > data/dump.tar
     head -c 1900000 /dev/zero > full/new.tar
-    "$BOOMFS" quota --data "$DATA" /full --bytes 2000000
+    "$BOOMFS" quota --data "$DATA" /full --max-bytes 2000000
     touch -d 2023-12-31 data/dump.tar
     echo outside > database/x.log
     echo tool > home/bob/tool.sh

@@ -80,7 +80,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
     // Plaintext data needs the consent of both sides. The background process must inherit that flag and `-v`.
     let place = env.mountpoint("clear")?;
     let shown = place.display().to_string();
-    let clear = ["mount", &shown, "--namenodes", &all, "--clear-data"];
+    let clear = ["mount", &shown, "--namenodes", &all, "--plaintext-data"];
     let behind = ["-v", "--background", "--log", "clear.log"];
     let said = env.boomfs(&[&clear[..], &behind].concat())?.ok()?;
     let read = fs::read(place.join("from-there"));

@@ -17,7 +17,7 @@ fn next_release(env: &TestEnv) -> Result<PathBuf> {
     let (binary, path) = (env!("CARGO_BIN_EXE_boomfs"), env.path("boomfs-next"));
     let script = format!(
         r#"#!/bin/sh
-BOOMFS_PLANTED_LEVEL=$(cat '{rules}') exec '{binary}' "$@"
+BOOMFS_MUTANT_LEVEL=$(cat '{rules}') exec '{binary}' "$@"
 "#
     );
     std::fs::write(&path, script)?;

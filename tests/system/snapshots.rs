@@ -320,7 +320,7 @@ fn a_restore_fits_its_quota_and_clones_stay_in_their_partition() -> Result<()> {
     up.boomfs(&["trash", "enable", "--keep", "1h"])?;
     let dir = up.mount.join("part/d");
     env.sh(&up.mount, "mkdir -p part/d/old; seq 100000 >part/d/old/f")?;
-    up.boomfs(&["quota", "/part/d", "--bytes", "1M"])?;
+    up.boomfs(&["quota", "/part/d", "--max-bytes", "1M"])?;
     let before = describe(&env, &dir)?;
     up.boomfs(&["snapshot", "create", "/part", "s"])?;
     env.sh(&dir, "mv old new; echo more >>new/f")?;

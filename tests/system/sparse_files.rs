@@ -27,7 +27,7 @@ fn holes_count_neither_in_du_nor_against_a_quota() -> Result<()> {
     let env = test_env()?;
     let up = Up::start(&env, &["--datanodes", "2", "--block-size", "1M"])?;
     fs::create_dir(up.mount.join("q"))?;
-    up.boomfs(&["quota", "/q", "--bytes", "3M"])?;
+    up.boomfs(&["quota", "/q", "--max-bytes", "3M"])?;
     let (local, image) = (
         env.disk("local", 16)?.join("image"),
         up.mount.join("q/image"),

@@ -46,9 +46,3 @@ pub use status::{
 pub use stripe::{
     CodingState, CodingTask, ErasureCode, LocatedStripe, PART_GENERATION, PIECE, Stripe,
 };
-
-#[doc(hidden)]
-pub use {
-    AllowedUsers as Whom, BLOCK_TOKEN_EXPIRED as GRANT_EXPIRED, BlockToken as Grant,
-    BlockTokenKeys as GrantKeys, MAX_PACKET_RANGES as MAX_PARTS, PacketRange as Part, role as part,
-};

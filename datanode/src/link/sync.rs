@@ -17,7 +17,7 @@ pub(super) async fn serve(
         if number <= answered {
             continue;
         }
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "mutants")]
         if crate::mutant::SKIPS_SNAPSHOT_SYNC.get() {
             queue.synced(number);
             continue;

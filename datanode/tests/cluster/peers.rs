@@ -280,7 +280,7 @@ pub fn fine() -> FromDataNode {
 }
 
 /// What a packet says of bytes for this offset.
-pub fn part(offset: u64, data: &[u8]) -> Part {
+pub fn part(offset: u64, data: &[u8]) -> PacketRange {
     let mut checksums = Vec::new();
     let mut at = 0;
     while at < data.len() {
@@ -289,7 +289,7 @@ pub fn part(offset: u64, data: &[u8]) -> Part {
         at = end;
     }
     let length = data.len() as u64;
-    Part {
+    PacketRange {
         offset,
         length,
         checksums,

@@ -15,4 +15,4 @@ mod compiled {
     include!(concat!(env!("OUT_DIR"), "/rules.rs"));
 }
 
-pub use compiled::RULES as COMPILED;
+pub use compiled::RULES;

@@ -1,7 +1,5 @@
 //! Converts handshake messages to events.
 
-pub use self::{Enrollment as Newcomer, enrollment as newcomer};
-
 use super::conn_id::ConnId;
 use super::errno;
 use super::packer::{Packer, bounded};

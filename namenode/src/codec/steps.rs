@@ -1,8 +1,5 @@
 //! Estimated request costs, in steps of the rules. They keep a run short, because other clients wait for it.
 
-pub use super::operations::MAX_RUN_STEPS as MOST;
-pub use of_read as of_question;
-
 use super::operations::Call;
 use boomfs_wire::{Op, ReadOp};
 

@@ -3,8 +3,6 @@
 //! The rules decide what to ask and what to do with the answer (`rules/partitions/copy.olg`). This module carries the
 //! request to the leader of the root partition, and the answer back.
 
-pub use bootstrap as found;
-
 use super::bootstrap::format;
 use super::context::{Context, now};
 use super::error::ServerError;

@@ -1,7 +1,5 @@
 //! The record types stored in a NameNode's data directory.
 
-pub use self::{BadRecord as Bad, BootstrapSettings as Founding};
-
 use super::error::StoreError;
 use crate::mutant::next_level;
 use boomfs_wire::{Blob, ClusterId, FrameError, decode_record, encode_record, record_len};

@@ -5,10 +5,10 @@
 //! rule file runs alone.
 
 use boomfs_namenode::rules;
-use boomfs_rules::COMPILED;
+use boomfs_rules::RULES;
 use overlog::Row;
 use overlog::api::{Options, Output, RunError, Time};
-use overlog::compiled::{Effects, Event, Inputs, Region, Rules, StageAgenda, Tables};
+use overlog::compiled::{Effects, Event, Region, Rules, StageAgenda, Tables};
 use overlog::ir::{Program, RelId, RuleId};
 use overlog::node::{Node, Planned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,18 +22,15 @@ struct Without(&'static [bool]);
 
 impl Rules for Without {
     fn fingerprint(&self) -> u64 {
-        COMPILED.fingerprint()
+        RULES.fingerprint()
     }
 
     fn region<'t>(&self, number: usize, tables: &'t Tables<'_>) -> Option<&'t mut dyn Region<'t>> {
-        Some(tables.arena.alloc(RegionWithout(
-            COMPILED.region(number, tables).unwrap(),
-            self.0,
-        )))
-    }
-
-    fn tick<'t>(&self, _: &'t Tables<'_>, _: &'t Inputs, _: &mut Effects<'_>) -> Option<()> {
-        None
+        Some(
+            tables
+                .arena
+                .alloc(RegionWithout(RULES.region(number, tables).unwrap(), self.0)),
+        )
     }
 }
 

@@ -2,7 +2,6 @@
 //! interpreted.
 
 use crate::plan::conditions::Word;
-use std::collections::BTreeSet;
 
 /// The stages that share a condition, with the position of each word.
 pub type Stages = [(usize, Word)];
@@ -71,35 +70,6 @@ impl StageAgenda {
             }
             (at, later) = (at + 1, u64::MAX);
         }
-    }
-}
-
-/// A [`StageAgenda`] of `64 * WORDS` stages, and the events that have rows. Only older generated code uses it.
-pub struct Agenda<const WORDS: usize, const RELATIONS: usize>(StageAgenda, BTreeSet<usize>);
-
-impl<const WORDS: usize, const RELATIONS: usize> Default for Agenda<WORDS, RELATIONS> {
-    fn default() -> Self {
-        Agenda(StageAgenda::new(64 * WORDS), BTreeSet::new())
-    }
-}
-
-#[deprecated(note = "generate the rules again")]
-impl<const WORDS: usize, const RELATIONS: usize> Agenda<WORDS, RELATIONS> {
-    pub fn is_filled(&self, rel: usize) -> bool {
-        self.1.contains(&rel)
-    }
-
-    pub fn fill(&mut self, rel: usize, stages: &Stages) {
-        self.1.insert(rel);
-        self.0.meet(stages);
-    }
-
-    pub fn meet(&mut self, stages: &Stages) {
-        self.0.meet(stages);
-    }
-
-    pub fn pop(&mut self) -> Option<usize> {
-        self.0.pop()
     }
 }
 

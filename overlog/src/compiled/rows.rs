@@ -55,13 +55,6 @@ impl<'t, T: Copy + Eq + Hash> Rows<'t, T> {
         self.all().get(at as usize)
     }
 
-    /// Moves the rows out.
-    #[inline]
-    #[deprecated(note = "generate the rules again")]
-    pub fn take(&mut self) -> Self {
-        std::mem::take(self)
-    }
-
     /// Adds rows, skipping duplicates.
     #[inline]
     pub fn extend(&mut self, new: &[T], t: &Tables<'t>) {
@@ -214,19 +207,6 @@ impl<'t, K: Copy + Eq + Hash> Index<'t, K> {
             next,
             at,
         }
-    }
-
-    /// The indexes of the rows with a key.
-    #[inline]
-    #[deprecated(note = "generate the rules again")]
-    pub fn of(&self, key: K, hasher: &DefaultHashBuilder) -> impl Iterator<Item = u32> {
-        let places = self.0.as_deref();
-        let mut at = places.map_or(NONE, |places| places.first(&key, hasher));
-        std::iter::from_fn(move || {
-            let here = at;
-            at = *places?.next.get(here as usize)?;
-            Some(here)
-        })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::engine::index::{Cursor, Found, Snapshot};
 use crate::engine::interpreter::{UNBOUND, World};
 use crate::engine::state::State;
 use crate::eval::{Ev, apply, arithmetic};
-use crate::ir::{BinaryOp, RelId, RuleId};
+use crate::ir::{BinaryOp, RelId};
 use crate::packed;
 use crate::plan::IndexId;
 use bumpalo::Bump;
@@ -53,7 +53,6 @@ pub struct Tables<'s> {
     /// The rows that the running rule has produced.
     fired: Cell<u64>,
     limit: u64,
-    gave_up: Cell<Option<RuleId>>,
 }
 
 impl<'s> Tables<'s> {
@@ -77,7 +76,6 @@ impl<'s> Tables<'s> {
             found: Cell::new(0),
             fired: Cell::new(0),
             limit,
-            gave_up: Cell::new(None),
         }
     }
 
@@ -120,17 +118,6 @@ impl<'s> Tables<'s> {
     #[inline]
     pub fn take_fired(&self) -> u64 {
         self.fired.take()
-    }
-
-    #[deprecated(note = "generate the rules again")]
-    pub fn give_up(&self, rule: u32) -> Option<()> {
-        self.gave_up.set(self.gave_up.get().or(Some(RuleId(rule))));
-        None
-    }
-
-    #[deprecated(note = "use `Node::given_up`")]
-    pub fn gave_up(&self) -> Option<RuleId> {
-        self.gave_up.get()
     }
 
     /// Brings the views that a rule reads up to date with these tables.

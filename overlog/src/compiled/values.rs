@@ -168,12 +168,6 @@ pub fn parts<const N: usize>(list: B<'_>) -> Parts<'_, N> {
 }
 
 impl<'t, const N: usize> Parts<'t, N> {
-    #[inline]
-    #[deprecated(note = "generate the rules again")]
-    pub fn nth(&self, at: usize) -> Option<B<'t>> {
-        self.first.get(at).copied().filter(|item| !item.is_empty())
-    }
-
     /// The result of `size` for the whole value.
     #[inline(never)]
     pub fn size(&self) -> Option<i64> {

@@ -9,10 +9,6 @@ use crate::value::Value;
 use hashbrown::HashSet;
 use std::collections::BTreeSet;
 
-/// The approximate overhead of a stored value, in bytes.
-#[deprecated(note = "`Limits` bounds the memory of a query")]
-pub const ITEM: usize = 48;
-
 /// The state of one aggregate of one group.
 pub enum Acc {
     CountAll(i64),

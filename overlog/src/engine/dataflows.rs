@@ -383,11 +383,6 @@ impl Flows {
         }
     }
 
-    #[deprecated(note = "use `State::program` and `World::indexes`")]
-    pub fn shared(&self) -> (Arc<Program>, Arc<Indexes>) {
-        (Arc::clone(&self.program), Arc::clone(&self.indexes))
-    }
-
     /// Whether any view is unavailable.
     pub fn has_off(&self) -> bool {
         !self.off.is_empty()

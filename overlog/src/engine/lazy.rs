@@ -4,11 +4,8 @@
 //! outermost goal of a cycle repeats until it reaches a fixpoint.
 
 mod answers;
-mod released;
 
 pub use answers::HeadPlan;
-#[allow(deprecated)]
-pub use released::{Ahead, HeadRows};
 
 use crate::engine::interpreter::{Machine, Stop, UNBOUND, World};
 use crate::engine::tables::columns_of;

@@ -74,19 +74,6 @@ impl State {
         self.indexes.get(id)
     }
 
-    #[deprecated(note = "use `World::indexes`")]
-    pub fn indexes_shared(&self) -> Arc<Indexes> {
-        Arc::clone(&self.indexes)
-    }
-
-    #[deprecated(note = "use `World::snapshot`")]
-    pub fn all_snapshots(&self) -> Vec<Snapshot> {
-        self.indexes
-            .iter()
-            .map(|(id, _)| self.snapshot(id))
-            .collect()
-    }
-
     /// Tables and views.
     pub fn flows(&self) -> Ref<'_, Flows> {
         self.flows.borrow()

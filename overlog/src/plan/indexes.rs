@@ -240,11 +240,6 @@ impl Indexes {
         }
     }
 
-    #[deprecated(note = "use `Indexes::choose`")]
-    pub fn add_primary(&mut self, rel: RelId, relation: &Relation) {
-        self.choose_for(rel, relation, &[], None);
-    }
-
     /// The best arrangement for the bound and ranged columns, and the length of its usable prefix.
     pub fn best(
         &self,

@@ -67,25 +67,3 @@ impl Triggers {
         }
     }
 }
-
-/// The tasks that have not run, and the events that have rows.
-#[deprecated(note = "`Node` schedules its rules itself")]
-pub struct Agenda<'t>(Vec<&'t Task>, BTreeSet<RelId>);
-
-#[allow(deprecated)]
-impl<'t> Agenda<'t> {
-    pub fn new(triggers: &'t Triggers) -> Agenda<'t> {
-        Agenda(triggers.tasks.iter().collect(), BTreeSet::new())
-    }
-
-    /// Records that an event has got its first rows.
-    pub fn wake(&mut self, rel: RelId) {
-        self.1.insert(rel);
-    }
-
-    /// Removes the first task that is ready.
-    pub fn pop(&mut self) -> Option<&'t Task> {
-        let is_ready = |task: &mut &Task| task.events.iter().all(|rel| self.1.contains(rel));
-        self.0.extract_if(.., is_ready).next()
-    }
-}

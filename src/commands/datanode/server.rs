@@ -53,8 +53,8 @@ pub struct Run {
     pub namenodes: Vec<String>,
     /// Transfer block data unencrypted to other DataNodes and to mounts that request it. Set it on all DataNodes, and
     /// only on a trusted network. Block access tokens are still required
-    #[arg(long, visible_alias = "plaintext-data")]
-    pub clear_data: bool,
+    #[arg(long)]
+    pub plaintext_data: bool,
     /// Join token from `boomfs token datanode`, needed at the first start. Set BOOMFS_TOKEN instead to keep it out of
     /// the process list
     #[arg(long, value_name = "TOKEN")]
@@ -95,7 +95,7 @@ pub async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
             rate: args.scrub_rate,
             ..Scrub::default()
         },
-        clear_data: args.clear_data,
+        plaintext_data: args.plaintext_data,
         ..Config::new(data.clone(), args.listen, args.namenodes)
     };
     let auth = AuthOptions {

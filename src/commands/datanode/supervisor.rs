@@ -299,7 +299,7 @@ impl Supervisor<'_> {
             option.push(std::path::absolute(path)?);
             command.arg(option);
         }
-        command.args(args.clear_data.then_some("--clear-data"));
+        command.args(args.plaintext_data.then_some("--plaintext-data"));
         command.args(args.insecure.then_some("--insecure"));
         command
             .env_remove("NOTIFY_SOCKET")

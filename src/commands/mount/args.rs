@@ -23,8 +23,8 @@ pub struct Args {
     #[arg(short, long)]
     pub background: bool,
     /// Transfer block data unencrypted; all DataNodes must run with this option too
-    #[arg(long, visible_alias = "plaintext-data")]
-    pub(super) clear_data: bool,
+    #[arg(long)]
+    pub(super) plaintext_data: bool,
     /// Log file of the background process [default: the system log]
     #[arg(long, value_name = "FILE", requires = "background")]
     pub(super) log: Option<PathBuf>,
@@ -113,7 +113,7 @@ impl Args {
             .arg("--timeout")
             .arg(cluster.timeout.as_secs_f64().to_string());
         command.args((0..verbose).map(|_| "-v"));
-        command.args(self.clear_data.then_some("--clear-data"));
+        command.args(self.plaintext_data.then_some("--plaintext-data"));
         command.args(self.syslog.then_some("--syslog"));
         for words in &self.options {
             command.arg("-o").arg(words);

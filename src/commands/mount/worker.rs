@@ -156,7 +156,7 @@ async fn connect(
     is_takeover: bool,
 ) -> anyhow::Result<Client> {
     let config = Config {
-        clear_data: args.clear_data,
+        clear_data: args.plaintext_data,
         ..connection::config(cluster, &format!("mount {}", args.dir.display()))?
     };
     let client = loop {

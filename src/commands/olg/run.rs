@@ -4,9 +4,7 @@ use super::printer::{Format, Printer};
 use super::program::Program;
 use super::resources::Resources;
 use crate::errors::from_analysis;
-use crate::options::EngineFlag;
 use anyhow::ensure;
-use boomfs_namenode::Engine;
 use overlog_analysis::Session;
 use overlog_analysis::script::MAX_ROUND;
 use std::path::PathBuf;
@@ -30,9 +28,6 @@ pub struct Args {
     /// Print these tables or views at the end [default: all, unless the script prints something]
     #[arg(long, value_name = "RELATION,..", value_delimiter = ',')]
     dump: Vec<String>,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    engine: Option<EngineFlag>,
     /// Print every message between nodes
     #[arg(long)]
     trace: bool,
@@ -49,7 +44,7 @@ pub struct Args {
 /// Fails if the program is invalid or violates an invariant.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let mut setup = args.program.setup(&args.files)?;
-    setup.engine = Some(|planned| Engine::default().attach(planned));
+    setup.generated_code = Some(boomfs_namenode::rules::with_generated_code);
     let (limits, _progress) = args.resources.start();
     setup.limits = Some(limits);
     let format = if args.json { Format::Json } else { args.format };

@@ -1,7 +1,7 @@
 //! Selects the input of one run: timers, Paxos messages, and the client and DataNode requests that can proceed.
 
 use super::{Engine, Feed};
-use crate::codec::{errno, input, steps};
+use crate::codec::{errno, input, operations};
 use crate::metrics::Metrics;
 use crate::mutant::{Mutant, is_active};
 use crate::server::config::Reads;
@@ -79,7 +79,7 @@ impl Engine {
                 || feed.commands.len() >= MAX_COMMANDS
                 || others >= share.clamp(MIN_READS, MAX_READS)
                 || feed.bytes >= MAX_RUN_BYTES
-                || feed.steps >= steps::MOST;
+                || feed.steps >= operations::MAX_RUN_STEPS;
             if self.has_to_wait(queued, time) {
                 self.held = true;
                 break;

@@ -9,7 +9,6 @@ use overlog::{Prepared, Row, Value, provenance};
 /// Checks the text of a query.
 pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
     crate::queries::prepare(&mut rules.node, text, wall_ns, &|name| match name {
-        "sys_engine" => Some(vec![vec![Value::str("dataflow")]]),
         "sys_counter" => {
             let row = |(name, value): (&str, u64)| {
                 vec![Value::str(name), Value::Int(value.cast_signed())]
