@@ -1,32 +1,32 @@
 //! Operations on a connected cluster that several commands share.
 
-pub mod attach;
-pub mod detached;
-pub mod jobs;
-pub mod journals;
-pub mod members;
-pub mod partitions;
-pub mod progress;
-pub mod queries;
-pub mod snapshots;
-pub mod state;
-pub mod storage;
-pub mod trash_hints;
-pub mod views;
+pub(crate) mod attach;
+pub(crate) mod detached;
+pub(crate) mod jobs;
+pub(crate) mod journals;
+pub(crate) mod members;
+pub(crate) mod partitions;
+pub(crate) mod progress;
+pub(crate) mod queries;
+pub(crate) mod snapshots;
+pub(crate) mod state;
+pub(crate) mod storage;
+pub(crate) mod trash_hints;
+pub(crate) mod views;
 
 use crate::host::users;
 use boomfs_client::{Account, Answer, Caller, Client, Op, ReadOp};
 use boomfs_wire::NameOrId;
 
 /// The identity for setting up the cluster and its accounts. What counts is the admin certificate, not the local UID.
-pub const ADMIN: Caller = Caller {
+pub(crate) const ADMIN: Caller = Caller {
     uid: 0,
     gid: 0,
     groups: Vec::new(),
 };
 
 /// Adds a user of this machine, and the names of its groups unless the cluster has them already.
-pub async fn import_account(
+pub(crate) async fn import_account(
     client: &Client,
     Account { name, identity }: Account,
 ) -> anyhow::Result<()> {

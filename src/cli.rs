@@ -1,7 +1,7 @@
 //! The top-level parser.
 
-pub mod help;
-pub mod mount_helper;
+pub(crate) mod help;
+pub(crate) mod mount_helper;
 
 use crate::commands;
 use clap::{ArgAction, Parser, Subcommand};
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 #[derive(Debug, Parser)]
 #[command(name = "boomfs", version, propagate_version = true, after_help = NOTES)]
 #[command(long_version = long_version())]
-pub struct Cli {
+pub(crate) struct Cli {
     /// Log more to stderr: -v info, -vv debug, -vvv trace. A filter in BOOMFS_LOG overrides this
     #[arg(short, long, global = true, action = ArgAction::Count, help_heading = GLOBAL)]
     pub verbose: u8,
@@ -47,7 +47,7 @@ Exit codes: 0 success, 1 failure, 2 invalid arguments or configuration, 3 cluste
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Run a complete cluster in one process and mount it
     Up(commands::up::Args),
     /// Run a NameNode, create a cluster, or manage its NameNodes

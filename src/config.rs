@@ -18,7 +18,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// Adds the configured options to a command line.
-pub fn apply(root: &Command, mut args: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+pub(crate) fn apply(root: &Command, mut args: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     // Required options may still be missing. The final parse reports errors and prints help.
     let Ok(matches) = root.clone().ignore_errors(true).try_get_matches_from(&args) else {
         return Ok(args);

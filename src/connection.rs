@@ -9,7 +9,7 @@ use boomfs_client::{Client, Config};
 use boomfs_io::Io;
 
 /// Connects with a session, for commands that modify the filesystem.
-pub async fn connect(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
+pub(crate) async fn connect(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
     let io = credentials::client_io(cluster).await?;
     let client = connect_as(io.clone(), cluster, purpose).await?;
     credentials::renew_if_due(&io, cluster).await;
@@ -17,7 +17,11 @@ pub async fn connect(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<
 }
 
 /// Connects with a session and the credentials in `io`.
-pub async fn connect_as(io: Io, cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Client> {
+pub(crate) async fn connect_as(
+    io: Io,
+    cluster: &ClusterOptions,
+    purpose: &str,
+) -> anyhow::Result<Client> {
     let config = config(cluster, purpose)?;
     let unreachable = explain(&config);
     let client = Client::connect(io, config).await.map_err(unreachable)?;
@@ -25,7 +29,7 @@ pub async fn connect_as(io: Io, cluster: &ClusterOptions, purpose: &str) -> anyh
 }
 
 /// Connects without a session, for read requests. With `stale`, any NameNode may answer.
-pub async fn observe(
+pub(crate) async fn observe(
     cluster: &ClusterOptions,
     purpose: &str,
     stale: bool,
@@ -46,7 +50,7 @@ pub async fn observe(
 }
 
 /// The client settings that the options select.
-pub fn config(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
+pub(crate) fn config(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Config> {
     Ok(Config {
         deadline: cluster.timeout,
         ..Config::new(discovery::namenodes(cluster)?, session_name(purpose))
@@ -54,7 +58,9 @@ pub fn config(cluster: &ClusterOptions, purpose: &str) -> anyhow::Result<Config>
 }
 
 /// Adds a remedy to the error of a connection attempt.
-pub fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
+pub(crate) fn explain(
+    config: &Config,
+) -> impl FnOnce(boomfs_client::Error) -> anyhow::Error + use<> {
     let addrs = config.namenodes.join(", ");
     move |error| {
         let boomfs_client::Error::TimedOut { who, within, .. } = error else {
@@ -68,7 +74,7 @@ pub fn explain(config: &Config) -> impl FnOnce(boomfs_client::Error) -> anyhow::
 }
 
 /// The display name of a session: host, process ID and purpose.
-pub fn session_name(purpose: &str) -> String {
+pub(crate) fn session_name(purpose: &str) -> String {
     let mut name = format!("{}:{}:{purpose}", host::name(), std::process::id());
     // NameNodes reject longer names.
     name.truncate(name.floor_char_boundary(255));
@@ -76,7 +82,7 @@ pub fn session_name(purpose: &str) -> String {
 }
 
 /// Runs `work` with a session, and closes the session.
-pub async fn with_session(
+pub(crate) async fn with_session(
     cluster: &ClusterOptions,
     purpose: &str,
     work: impl AsyncFnOnce(&Client) -> anyhow::Result<()>,
@@ -86,7 +92,7 @@ pub async fn with_session(
 }
 
 /// Closes the client and returns the outcome of its work, whose error takes precedence.
-pub async fn close<T>(client: &Client, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+pub(crate) async fn close<T>(client: &Client, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
     let closed = client.close().await;
     let value = outcome?;
     closed?;
@@ -94,7 +100,10 @@ pub async fn close<T>(client: &Client, outcome: anyhow::Result<T>) -> anyhow::Re
 }
 
 /// Applies `--partition`. The client is closed if there is no such partition.
-pub async fn select_partition(client: Client, cluster: &ClusterOptions) -> anyhow::Result<Client> {
+pub(crate) async fn select_partition(
+    client: Client,
+    cluster: &ClusterOptions,
+) -> anyhow::Result<Client> {
     let Some(wanted) = &cluster.partition else {
         return Ok(client);
     };

@@ -5,10 +5,10 @@ mod issuer;
 mod node;
 mod renewal;
 
-pub use client::{authority, client_io, client_io_as, observer_io};
-pub use issuer::{Issuer, read_authority, reissue};
-pub use node::{enroll_disk, node_io};
-pub use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
+pub(crate) use client::{authority, client_io, client_io_as, observer_io};
+pub(crate) use issuer::{Issuer, read_authority, reissue};
+pub(crate) use node::{enroll_disk, node_io};
+pub(crate) use renewal::{fixed_addresses, renew_if_due, spawn_renewal};
 
 use crate::options::ClusterOptions;
 use crate::options::token::Token;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The administrator's credentials in a data directory.
-pub const ADMIN_FILE: &str = "client.pem";
+pub(crate) const ADMIN_FILE: &str = "client.pem";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Credentials with less remaining validity are renewed, which happens 90 days after issue.
 const RENEW_BELOW: Duration = CERTIFICATE_LIFETIME.saturating_sub(DAY.saturating_mul(90));
@@ -46,22 +46,22 @@ async fn request_certificate(
     known: &[Credentials],
 ) -> anyhow::Result<boomfs_client::Admission> {
     let asker = match token {
-        Some(token) => io.with_keys(Arc::new(Keys::newcomer(token.authority)?)),
+        Some(token) => io.with_keys(Arc::new(Keys::enrolling(token.authority)?)),
         None => io_with(io, known)?,
     };
     let secret = token.map(|token| token.secret).unwrap_or_default();
     let asked =
         boomfs_client::request_certificate(&asker, namenodes, principal, &secret, REQUEST_TIMEOUT)
             .await;
-    asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.part))
+    asked.with_context(|| format!("cannot obtain a certificate for role {}", principal.role))
 }
 
 /// Makes a token void that this process does not need. Other users can read it in the arguments, and would otherwise get
 /// a certificate for it. The task tries until the cluster has answered.
-pub fn spend_token(namenodes: &[String], token: &Token) -> tokio::task::JoinHandle<()> {
+pub(crate) fn spend_token(namenodes: &[String], token: &Token) -> tokio::task::JoinHandle<()> {
     let (io, namenodes, token) = (Io::real(), namenodes.to_vec(), token.clone());
     let principal = Principal {
-        part: token.part.clone(),
+        role: token.role.clone(),
         number: if token.is_for_node() {
             random_id(&io)
         } else {
@@ -92,17 +92,17 @@ fn is_valid(io: &Io, own: &Credentials) -> bool {
 fn sort_by_preference(io: &Io, all: &mut [Credentials], role: &str) {
     let parts = [role::ADMIN, role];
     all.sort_by_cached_key(|own| {
-        let place = parts.iter().position(|part| *part == own.badge().part);
+        let place = parts.iter().position(|role| *role == own.badge().role);
         (
             !is_valid(io, own),
             place.unwrap_or(parts.len()),
-            own.badge().part == role::OBSERVER,
+            own.badge().role == role::OBSERVER,
         )
     });
 }
 
 /// The files that may hold the user's credentials.
-pub fn user_files(cluster: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn user_files(cluster: &ClusterOptions) -> anyhow::Result<Vec<PathBuf>> {
     let mut all = vec![cluster.data.join(ADMIN_FILE)];
     all.extend(keyring::files(&keyring::default_dir())?);
     Ok(all)

@@ -18,15 +18,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Subdirectories of a NameNode's data directory that contain users' file names.
-pub const NAMENODE_PRIVATE: [&str; 3] = ["checkpoints", "local", "log"];
+pub(crate) const NAMENODE_PRIVATE: [&str; 3] = ["checkpoints", "local", "log"];
 /// Subdirectories of a DataNode's data directory that contain users' file data.
-pub const DATANODE_PRIVATE: [&str; 5] = ["blocks", "copy", "quarantine", "segments", "trash"];
+pub(crate) const DATANODE_PRIVATE: [&str; 5] =
+    ["blocks", "copy", "quarantine", "segments", "trash"];
 
 /// The subdirectory for the journals of the mount.
-pub const JOURNALS: &str = "journals";
+pub(crate) const JOURNALS: &str = "journals";
 
 /// The locked data directory of `boomfs up`.
-pub struct DataDir {
+pub(crate) struct DataDir {
     /// The canonical path.
     pub path: PathBuf,
     /// The cluster file of the previous run.
@@ -40,7 +41,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// Creates the directory if needed and locks it. Fails if it is in use or contains unrelated files.
-    pub async fn open(io: &Io, path: &Path) -> anyhow::Result<DataDir> {
+    pub(crate) async fn open(io: &Io, path: &Path) -> anyhow::Result<DataDir> {
         let shown = path.display();
         reject_unrelated_files(path)?;
         io.create_dir_all(path)
@@ -84,7 +85,7 @@ impl DataDir {
     }
 
     /// Checks that no node has data yet. Otherwise the first NameNode's directory is missing, not new.
-    pub fn check_new(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_new(&self) -> anyhow::Result<()> {
         let shown = self.path.display();
         let unreadable = || format!("cannot read data directory {shown}");
         for entry in std::fs::read_dir(&self.path).with_context(unreadable)? {
@@ -110,22 +111,22 @@ impl DataDir {
     }
 
     /// The data directory of a NameNode, numbered from 1.
-    pub fn namenode(&self, number: usize) -> PathBuf {
+    pub(crate) fn namenode(&self, number: usize) -> PathBuf {
         self.path.join(namenode_name(number))
     }
 
     /// The data directory of a DataNode, numbered from 1.
-    pub fn datanode(&self, number: usize) -> PathBuf {
+    pub(crate) fn datanode(&self, number: usize) -> PathBuf {
         self.path.join(datanode_name(number))
     }
 
     /// The directory of a further partition's NameNodes, numbered from 1.
-    pub fn partition(&self, number: usize) -> PathBuf {
+    pub(crate) fn partition(&self, number: usize) -> PathBuf {
         self.path.join(format!("partition-{number}"))
     }
 
     /// The numbers of the existing directories of further partitions, in order. A lost one leaves a gap.
-    pub fn partitions(&self) -> anyhow::Result<Vec<usize>> {
+    pub(crate) fn partitions(&self) -> anyhow::Result<Vec<usize>> {
         let unreadable = || format!("cannot read data directory {}", self.path.display());
         let mut numbers = Vec::new();
         for entry in std::fs::read_dir(&self.path).with_context(unreadable)? {
@@ -137,19 +138,19 @@ impl DataDir {
     }
 
     /// The address that a NameNode, numbered from 1, had in the previous run.
-    pub fn namenode_address(&self, number: usize) -> Option<String> {
+    pub(crate) fn namenode_address(&self, number: usize) -> Option<String> {
         self.file.as_ref()?.namenodes.get(number - 1).cloned()
     }
 
     /// The address that a DataNode, numbered from 1, had in the previous run.
-    pub fn datanode_address(&self, number: usize) -> Option<String> {
+    pub(crate) fn datanode_address(&self, number: usize) -> Option<String> {
         self.file.as_ref()?.datanodes.get(number - 1).cloned()
     }
 }
 
 /// Restricts these subdirectories of an initialized data directory to their owner. The data directory itself keeps its
 /// mode, because it may be the root of a shared disk.
-pub fn restrict_to_owner(data: &Path, subdirs: &[&str]) {
+pub(crate) fn restrict_to_owner(data: &Path, subdirs: &[&str]) {
     if !data.join("identity").exists() {
         return;
     }
@@ -167,13 +168,13 @@ pub fn restrict_to_owner(data: &Path, subdirs: &[&str]) {
 }
 
 /// N for the name `partition-N`.
-pub fn partition_number(name: &str) -> Option<usize> {
+pub(crate) fn partition_number(name: &str) -> Option<usize> {
     let number = name.strip_prefix("partition-")?.parse().ok();
     number.filter(|number| *number > 0 && name == format!("partition-{number}"))
 }
 
 /// The name of a NameNode's directory. The first has no number: most clusters have one.
-pub fn namenode_name(number: usize) -> String {
+pub(crate) fn namenode_name(number: usize) -> String {
     match number {
         1 => "namenode".to_owned(),
         _ => format!("namenode-{number}"),
@@ -226,7 +227,7 @@ fn reject_unrelated_files(path: &Path) -> anyhow::Result<()> {
 
 /// Starts a node on its previous address, or on any loopback port if it cannot listen there. Probing the address
 /// first would race with other processes.
-pub async fn start_on_previous_or_any<T, E, F: Future<Output = Result<T, E>>>(
+pub(crate) async fn start_on_previous_or_any<T, E, F: Future<Output = Result<T, E>>>(
     previous: Option<String>,
     start: impl Fn(String) -> F,
     cannot_listen: fn(&E) -> bool,

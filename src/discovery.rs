@@ -3,7 +3,7 @@
 
 mod cluster_file;
 
-pub use cluster_file::{CLUSTER_FILE, ClusterFile};
+pub(crate) use cluster_file::{CLUSTER_FILE, ClusterFile};
 
 use crate::errors::Unreachable;
 use crate::options::ClusterOptions;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The NameNode addresses from the options or from the cluster file of a running `boomfs up`.
-pub fn namenodes(cluster: &ClusterOptions) -> anyhow::Result<Vec<String>> {
+pub(crate) fn namenodes(cluster: &ClusterOptions) -> anyhow::Result<Vec<String>> {
     if !cluster.namenodes.is_empty() {
         return Ok(cluster.namenodes.clone());
     }
@@ -34,7 +34,7 @@ pub fn namenodes(cluster: &ClusterOptions) -> anyhow::Result<Vec<String>> {
 }
 
 /// Fails with [`Unreachable`] unless a NameNode accepts connections.
-pub fn check_reachable(cluster: &ClusterOptions) -> anyhow::Result<()> {
+pub(crate) fn check_reachable(cluster: &ClusterOptions) -> anyhow::Result<()> {
     let all = namenodes(cluster)?;
     if all.iter().any(|addr| accepts_connections(addr)) {
         return Ok(());
@@ -54,7 +54,7 @@ fn accepts_connections(addr: &str) -> bool {
 }
 
 /// Whether the options or the cluster file select insecure mode.
-pub fn is_insecure(cluster: &ClusterOptions) -> anyhow::Result<bool> {
+pub(crate) fn is_insecure(cluster: &ClusterOptions) -> anyhow::Result<bool> {
     if cluster.auth.insecure || !cluster.namenodes.is_empty() {
         return Ok(cluster.auth.insecure);
     }

@@ -15,30 +15,30 @@ const UNREACHABLE: u8 = 3;
 /// The arguments or the configuration are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Usage(pub String);
+pub(crate) struct Usage(pub String);
 
 /// The cluster cannot be reached.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreachable(pub String);
+pub(crate) struct Unreachable(pub String);
 
 /// The errors in a query's text. They are printed as they are, so that the carets line up.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Diagnostics(pub String);
+pub(crate) struct Diagnostics(pub String);
 
 /// Some operations failed, and [`warn`] has already reported each.
 #[derive(Debug, thiserror::Error)]
 #[error("one or more operations failed")]
-pub struct Reported;
+pub(crate) struct Reported;
 
 /// Creates a [`Usage`] error.
-pub fn usage(message: impl Into<String>) -> anyhow::Error {
+pub(crate) fn usage(message: impl Into<String>) -> anyhow::Error {
     Usage(message.into()).into()
 }
 
 /// Prints an error and returns its exit code.
-pub fn report(error: &anyhow::Error) -> ExitCode {
+pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
     if error.downcast_ref::<Reported>().is_none() {
         warn(error);
     }
@@ -46,7 +46,7 @@ pub fn report(error: &anyhow::Error) -> ExitCode {
 }
 
 /// Prints an error.
-pub fn warn(error: &anyhow::Error) {
+pub(crate) fn warn(error: &anyhow::Error) {
     if let Some(Diagnostics(text)) = error.downcast_ref() {
         let lines: Vec<String> = text.lines().map(output::plain).collect();
         return note!("boomfs: {}", lines.join("\n"));
@@ -56,7 +56,7 @@ pub fn warn(error: &anyhow::Error) {
 }
 
 /// Joins an error and its causes into one line, skipping causes that are already quoted.
-pub fn line(error: &anyhow::Error) -> String {
+pub(crate) fn line(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
         let cause = cause.to_string();
@@ -69,7 +69,7 @@ pub fn line(error: &anyhow::Error) -> String {
 }
 
 /// The exit code for an error.
-pub fn code(error: &anyhow::Error) -> u8 {
+pub(crate) fn code(error: &anyhow::Error) -> u8 {
     for cause in error.chain() {
         if cause.is::<Usage>() {
             return USAGE;
@@ -85,7 +85,7 @@ pub fn code(error: &anyhow::Error) -> u8 {
 }
 
 /// The error of another process, from its exit code and its message.
-pub fn with_code(code: u8, message: String) -> anyhow::Error {
+pub(crate) fn with_code(code: u8, message: String) -> anyhow::Error {
     match code {
         USAGE => Usage(message).into(),
         UNREACHABLE => Unreachable(message).into(),
@@ -94,19 +94,19 @@ pub fn with_code(code: u8, message: String) -> anyhow::Error {
 }
 
 /// Whether the cause is that the cluster did not respond.
-pub fn is_unreachable(error: &anyhow::Error) -> bool {
+pub(crate) fn is_unreachable(error: &anyhow::Error) -> bool {
     code(error) == UNREACHABLE
 }
 
 /// Reports the errors of independent operations and remembers the highest exit code.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub(crate) struct Tally {
     worst: u8,
 }
 
 impl Tally {
     /// Returns the value of a result, or reports its error.
-    pub fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+    pub(crate) fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         match outcome {
             Ok(value) => Some(value),
             Err(error) => {
@@ -120,7 +120,7 @@ impl Tally {
     }
 
     /// Fails with [`Reported`] if any operation failed.
-    pub fn end(self) -> anyhow::Result<()> {
+    pub(crate) fn end(self) -> anyhow::Result<()> {
         match self.worst {
             0 => Ok(()),
             UNREACHABLE => Err(anyhow::Error::new(Unreachable(
@@ -133,7 +133,7 @@ impl Tally {
 }
 
 /// Reports panics in one line, without a backtrace.
-pub fn report_panics() {
+pub(crate) fn report_panics() {
     std::panic::set_hook(Box::new(|info| {
         let payload = info.payload();
         let what = payload
@@ -153,7 +153,7 @@ pub fn report_panics() {
 }
 
 /// Converts an error. Diagnostics are printed here, because they span several lines.
-pub fn from_analysis(error: Error) -> anyhow::Error {
+pub(crate) fn from_analysis(error: Error) -> anyhow::Error {
     match error {
         Error::Program(diagnostics) => {
             note!("{}", diagnostics.render().trim_end());

@@ -1,6 +1,6 @@
 //! The `--http` options that `up`, `namenode`, `datanode`, `gateway`, `observer` and `mount` share.
 
-pub mod metrics;
+pub(crate) mod metrics;
 
 use crate::options::parse;
 use crate::{errors, host, output};
@@ -13,11 +13,11 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The section of `--help` that lists these options.
-pub const HEADING: &str = "Monitoring";
+pub(crate) const HEADING: &str = "Monitoring";
 
 /// Where and how to serve HTTP.
 #[derive(clap::Args, Clone, Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// Serve Prometheus metrics on host:port; `namenode` and `up` also serve the web console. Port 0 picks a free one.
     /// Addresses other than loopback use TLS
     #[arg(long, value_name = "ADDR", value_parser = parse::host_and_port, help_heading = HEADING)]
@@ -36,7 +36,7 @@ pub struct Endpoint {
 
 /// The options of a process that also serves the console.
 #[derive(clap::Args, Debug)]
-pub struct Console {
+pub(crate) struct Console {
     #[command(flatten)]
     endpoint: Endpoint,
     /// Export each query NAME.olg in this directory as the metric boomfs_query_NAME
@@ -49,24 +49,24 @@ pub struct Console {
 
 impl Endpoint {
     /// Whether `--http` was given.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.http.is_some()
     }
 
     /// The value of `--http`.
-    pub fn address(&self) -> Option<&str> {
+    pub(crate) fn address(&self) -> Option<&str> {
         self.http.as_deref()
     }
 
     /// Replaces the port of `--http`.
-    pub fn set_port(&mut self, port: &str) {
+    pub(crate) fn set_port(&mut self, port: &str) {
         if let Some(listen) = &mut self.http {
             *listen = address::join(address::split(listen).0, port);
         }
     }
 
     /// The options that name files, for another process.
-    pub fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let all = [
             ("http-cert", &self.http_cert),
             ("http-key", &self.http_key),
@@ -90,7 +90,11 @@ impl Endpoint {
     }
 
     /// Serves `/metrics` if `--http` was given. Generated secrets are stored under `data`.
-    pub async fn start(&self, data: &Path, source: Source) -> anyhow::Result<Option<Server>> {
+    pub(crate) async fn start(
+        &self,
+        data: &Path,
+        source: Source,
+    ) -> anyhow::Result<Option<Server>> {
         let Some(listen) = &self.http else {
             return Ok(None);
         };
@@ -99,7 +103,7 @@ impl Endpoint {
     }
 
     /// Passes the options to a process that runs in another working directory.
-    pub fn forward(&self, command: &mut Command) -> std::io::Result<()> {
+    pub(crate) fn forward(&self, command: &mut Command) -> std::io::Result<()> {
         command.args(self.http.iter().flat_map(|listen| ["--http", listen]));
         for (flag, file) in [
             ("--http-cert", &self.http_cert),
@@ -119,7 +123,7 @@ impl Console {
     ///
     /// The default never keeps a cluster from starting: a taken port is replaced by a free one, and other failures,
     /// such as a full disk, are only reported.
-    pub async fn start(
+    pub(crate) async fn start(
         &self,
         default: Option<&str>,
         data: &Path,
@@ -148,7 +152,7 @@ impl Console {
 }
 
 /// The line that follows `ready`, with its leading newline. It shows the token only on a terminal, not in a log.
-pub fn announcement(server: Option<&Server>) -> String {
+pub(crate) fn announcement(server: Option<&Server>) -> String {
     let Some(server) = server else {
         return String::new();
     };
@@ -161,7 +165,7 @@ pub fn announcement(server: Option<&Server>) -> String {
 }
 
 /// A further line that tells how to get the login link, if [`announcement`] does not show it.
-pub fn login_command(server: Option<&Server>) -> String {
+pub(crate) fn login_command(server: Option<&Server>) -> String {
     let Some(server) = server.filter(|_| !std::io::stdout().is_terminal()) else {
         return String::new();
     };

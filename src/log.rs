@@ -37,24 +37,24 @@ macro_rules! note {
 pub(crate) use note;
 
 /// The implementation of [`note!`].
-pub fn line(text: String) {
+pub(crate) fn line(text: String) {
     queue_line(text);
     flush();
 }
 
 /// Like [`note!`], but a server does not wait until the line is written.
-pub fn queue_line(text: String) {
+pub(crate) fn queue_line(text: String) {
     submit((text + "\n").as_bytes());
 }
 
 /// Sends all messages to the system log, as being about `subject`. Must precede [`start`].
-pub fn use_system_log(subject: &Path) {
+pub(crate) fn use_system_log(subject: &Path) {
     let pid = std::process::id();
     SYSTEM_LOG_TAG.get_or_init(|| format!("boomfs[{pid}]: {}", subject.display()));
 }
 
 /// Starts the log.
-pub fn start(verbose: u8) {
+pub(crate) fn start(verbose: u8) {
     let level = match verbose {
         0 => "warn",
         1 => "info",
@@ -82,7 +82,7 @@ pub fn start(verbose: u8) {
 }
 
 /// Moves writing to a separate thread. For servers: other commands wait for a slow reader, such as a pager.
-pub fn write_in_background() {
+pub(crate) fn write_in_background() {
     let (queue, items) = mpsc::sync_channel(BACKLOG);
     let writer = move || {
         for item in items {
@@ -99,7 +99,7 @@ pub fn write_in_background() {
 }
 
 /// Waits briefly for buffered messages to be written.
-pub fn flush() {
+pub(crate) fn flush() {
     let (done, written) = mpsc::channel();
     if QUEUE
         .get()

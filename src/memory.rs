@@ -8,9 +8,9 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 use std::time::Duration;
 
 /// The resident size from which a server uses huge pages.
-pub const LARGE_BYTES: u64 = 512 << 20;
+pub(crate) const LARGE_BYTES: u64 = 512 << 20;
 
-pub fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let size = status
         .lines()
@@ -20,7 +20,7 @@ pub fn resident_bytes() -> Option<u64> {
 }
 
 /// Disables huge pages until the process has this resident size. If it was started without them, they stay disabled.
-pub fn defer_huge_pages(until_bytes: u64) {
+pub(crate) fn defer_huge_pages(until_bytes: u64) {
     if transparent_huge_pages_are_disabled() != Ok(false) {
         return;
     }

@@ -1,15 +1,15 @@
 //! The options that several commands share.
 
-pub mod hdfs;
-pub mod parse;
+pub(crate) mod hdfs;
+pub(crate) mod parse;
 mod query;
 mod remote_path;
 mod timing;
-pub mod token;
+pub(crate) mod token;
 
-pub use query::QueryFlags;
-pub use remote_path::RemotePath;
-pub use timing::TimingFlags;
+pub(crate) use query::QueryFlags;
+pub(crate) use remote_path::RemotePath;
+pub(crate) use timing::TimingFlags;
 
 use crate::errors::usage;
 use boomfs_io::address;
@@ -21,7 +21,7 @@ use token::Token;
 
 /// How a command finds its cluster.
 #[derive(Args, Clone, Debug)]
-pub struct ClusterOptions {
+pub(crate) struct ClusterOptions {
     /// Data directory of the `boomfs up` to connect to. With --namenodes, it only supplies the certificate
     #[arg(long, value_name = "DIR", default_value = "./boomfs-data")]
     pub data: PathBuf,
@@ -40,7 +40,7 @@ pub struct ClusterOptions {
 
 /// Authentication options.
 #[derive(clap::Args, Clone, Debug)]
-pub struct AuthOptions {
+pub(crate) struct AuthOptions {
     /// Join token from `boomfs token`, needed once to obtain a certificate. Set BOOMFS_TOKEN instead to keep it out of
     /// the process list
     #[arg(long, value_name = "TOKEN")]
@@ -51,12 +51,12 @@ pub struct AuthOptions {
 }
 
 /// Checks that the advertised address of a node is not a wildcard, and warns if its name resolves to loopback.
-pub fn check_advertised(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
+pub(crate) fn check_advertised(listen: &str, advertise: Option<&str>) -> anyhow::Result<()> {
     check_advertised_by("--advertise", listen, advertise)
 }
 
 /// Like [`check_advertised`], for an address that is set by `flag`.
-pub fn check_advertised_by(
+pub(crate) fn check_advertised_by(
     flag: &str,
     listen: &str,
     advertise: Option<&str>,
@@ -85,7 +85,7 @@ pub fn check_advertised_by(
 
 /// How the leader verifies its leadership before serving a read.
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
-pub enum Reads {
+pub(crate) enum Reads {
     /// Use the leader lease; the NameNodes' clock rates must agree within 10%
     Lease,
     /// Contact a quorum for each read; adds a round trip
@@ -94,7 +94,7 @@ pub enum Reads {
 
 impl Reads {
     /// The value as written on the command line.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Reads::Lease => "lease",
             Reads::Confirm => "confirm",

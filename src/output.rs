@@ -1,6 +1,6 @@
 //! Writing to stdout.
 
-pub use boomfs_cli_support::text::{plain, short_size, size, time};
+pub(crate) use boomfs_cli_support::text::{plain, short_size, size, time};
 
 use crate::log::{self, note};
 use anyhow::Context;
@@ -11,14 +11,14 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
 /// Prints a line and flushes it. A closed pipe is not an error.
-pub fn line(text: &str) -> anyhow::Result<()> {
+pub(crate) fn line(text: &str) -> anyhow::Result<()> {
     let mut bytes = text.as_bytes().to_vec();
     bytes.push(b'\n');
     raw(&bytes)
 }
 
 /// Prints the `ready` line of a server and notifies systemd. The server keeps running if either fails.
-pub fn ready(text: &str) {
+pub(crate) fn ready(text: &str) {
     log::flush();
     if let Err(why) = line(text) {
         note!("boomfs: {why:#}; {text}");
@@ -29,12 +29,12 @@ pub fn ready(text: &str) {
 }
 
 /// Prints bytes and flushes them. A closed pipe is not an error.
-pub fn raw(bytes: &[u8]) -> anyhow::Result<()> {
+pub(crate) fn raw(bytes: &[u8]) -> anyhow::Result<()> {
     to_reader(bytes).map(drop)
 }
 
 /// Like [`raw`], but returns false if the pipe is closed.
-pub fn to_reader(bytes: &[u8]) -> anyhow::Result<bool> {
+pub(crate) fn to_reader(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(why) if why.kind() == ErrorKind::BrokenPipe => Ok(false),
@@ -43,17 +43,17 @@ pub fn to_reader(bytes: &[u8]) -> anyhow::Result<bool> {
 }
 
 /// Prints a value as one line of JSON.
-pub fn json(value: &serde_json::Value) -> anyhow::Result<()> {
+pub(crate) fn json(value: &serde_json::Value) -> anyhow::Result<()> {
     line(&value.to_string())
 }
 
 /// Quotes text for a POSIX shell.
-pub fn shell_quoted(text: &str) -> String {
+pub(crate) fn shell_quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// An empty table with a header.
-pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
+pub(crate) fn table<S: AsRef<str>>(head: &[S]) -> Table {
     let mut table = Table::new();
     table
         .load_style(presets::UTF8_FULL_CONDENSED)
@@ -62,7 +62,7 @@ pub fn table<S: AsRef<str>>(head: &[S]) -> Table {
 }
 
 /// Completes when stdout is a pipe whose reader has exited, which an idle subscription would not notice otherwise.
-pub async fn reader_gone() {
+pub(crate) async fn reader_gone() {
     // The checked constructor would make stdout nonblocking. Nothing is written through this handle.
     let duplicate = std::io::stdout().as_fd().try_clone_to_owned();
     if let Ok(stdout) = duplicate.and_then(Sender::from_owned_fd_unchecked)

@@ -1,8 +1,8 @@
 //! Installs metadata from a backup or a surviving NameNode as a new first NameNode.
 
-pub mod dir_kind;
-pub mod swap;
-pub mod target;
+pub(crate) mod dir_kind;
+mod swap;
+pub(crate) mod target;
 
 use crate::output;
 use boomfs_io::Io;
@@ -11,7 +11,7 @@ use serde_json::json;
 use target::Target;
 
 /// Installs the new NameNode, and prints how to start it.
-pub async fn install(
+pub(crate) async fn install(
     io: &Io,
     target: &mut Target,
     mut metadata: Metadata,

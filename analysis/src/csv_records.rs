@@ -12,7 +12,7 @@ pub(crate) struct Field<'t> {
 
 impl Field<'_> {
     /// Whether nothing was written.
-    pub fn is_blank(&self) -> bool {
+    fn is_blank(&self) -> bool {
         !self.is_quoted && self.text.trim().is_empty()
     }
 }
@@ -25,7 +25,7 @@ pub(crate) struct Record<'t> {
 
 impl Record<'_> {
     /// The number of fields up to the last one that is not blank.
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         let last = self.fields.iter().rposition(|field| !field.is_blank());
         last.map_or(0, |at| at + 1)
     }

@@ -220,6 +220,6 @@ pub fn mkdir(base: Ino, name: String) -> Op {
         at: at(base, name),
         mode: 0o755.into(),
         ino: Ino(0),
-        lend: false,
+        delegate: false,
     }
 }

@@ -11,7 +11,7 @@ pub fn plain(text: &str) -> String {
 }
 
 /// Puts `'` before text that a spreadsheet would run as a formula. Escaping the apostrophe too keeps texts distinct.
-pub fn spreadsheet_text(mut text: Cow<'_, str>) -> Cow<'_, str> {
+pub(crate) fn spreadsheet_text(mut text: Cow<'_, str>) -> Cow<'_, str> {
     if text.starts_with(['=', '+', '-', '@', '\t', '\r', '\'']) {
         text.to_mut().insert(0, '\'');
     }

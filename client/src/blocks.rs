@@ -3,22 +3,22 @@
 //! This layer locates, reads, writes and syncs blocks within the client's connection and memory budgets. It knows
 //! nothing of open files.
 
-pub mod budget;
+pub(crate) mod budget;
 mod bundles;
-pub mod chunks;
+pub(crate) mod chunks;
 mod commits;
-pub mod connection;
-pub mod fetch;
+pub(crate) mod connection;
+pub(crate) mod fetch;
 mod health;
 mod hedging;
-pub mod layer;
-pub mod layout;
-pub mod pipeline;
-pub mod pool;
-pub mod replica;
+pub(crate) mod layer;
+pub(crate) mod layout;
+pub(crate) mod pipeline;
+pub(crate) mod pool;
+pub(crate) mod replica;
 mod seek;
-pub mod stripes;
-pub mod sync;
-pub mod tails;
-pub mod unsynced;
-pub mod verify;
+pub(crate) mod stripes;
+pub(crate) mod sync;
+pub(crate) mod tails;
+pub(crate) mod unsynced;
+pub(crate) mod verify;

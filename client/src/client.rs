@@ -6,15 +6,15 @@
 
 mod admin;
 mod attributes;
-pub mod changes;
+pub(crate) mod changes;
 mod contents;
 mod delegations;
 mod journal;
-pub mod layer;
+pub(crate) mod layer;
 mod locks;
-pub mod namespace;
+pub(crate) mod namespace;
 mod partitions;
-pub mod query;
+pub(crate) mod query;
 mod rename;
 mod snapshots;
 mod totals;

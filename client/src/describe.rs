@@ -6,13 +6,13 @@ use std::fmt;
 
 /// An operation and its object, formatted only if the operation fails.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub(crate) struct Subject {
     verb: Cow<'static, str>,
     object: Option<At>,
 }
 
 impl Subject {
-    pub fn bare(verb: impl Into<Cow<'static, str>>) -> Subject {
+    pub(crate) fn bare(verb: impl Into<Cow<'static, str>>) -> Subject {
         let verb = verb.into();
         Subject { verb, object: None }
     }
@@ -22,11 +22,11 @@ impl Subject {
         Subject { verb, object }
     }
 
-    pub fn ino(verb: &'static str, ino: Ino) -> Subject {
+    pub(crate) fn ino(verb: &'static str, ino: Ino) -> Subject {
         Subject::at(verb, &at_inode(ino))
     }
 
-    pub fn of(op: &Op) -> Subject {
+    pub(crate) fn of(op: &Op) -> Subject {
         match op {
             Op::Mkdir { at, .. } | Op::MakeDirectories { at, .. } => Subject::at("mkdir", at),
             Op::Create { at, .. } => Subject::at("create", at),
@@ -79,7 +79,7 @@ impl Subject {
         }
     }
 
-    pub fn of_read(op: &ReadOp) -> Subject {
+    pub(crate) fn of_read(op: &ReadOp) -> Subject {
         match op {
             ReadOp::Lookup { at, .. } | ReadOp::LookupVia { at, .. } => Subject::at("look up", at),
             ReadOp::ReadDir { ino, .. }
@@ -119,13 +119,13 @@ impl fmt::Display for Subject {
 }
 
 /// Addresses an inode directly, without a path.
-pub fn at_inode(base: Ino) -> At {
+pub(crate) fn at_inode(base: Ino) -> At {
     let path = Vec::new();
     At { base, path }
 }
 
 /// The name of an enum variant. A derived `Debug` writes it first, so formatting stops before the fields.
-pub fn variant_name(value: &dyn fmt::Debug) -> String {
+pub(crate) fn variant_name(value: &dyn fmt::Debug) -> String {
     struct FirstWrite(String);
     impl fmt::Write for FirstWrite {
         fn write_str(&mut self, text: &str) -> fmt::Result {

@@ -95,7 +95,7 @@ impl From<Failure> for Error {
 }
 
 /// The error for a reply of the wrong type.
-pub fn unexpected(what: impl ToString, answer: &Answer) -> Error {
+pub(crate) fn unexpected(what: impl ToString, answer: &Answer) -> Error {
     Error::Protocol {
         what: what.to_string(),
         who: "the NameNode".to_owned(),
@@ -104,19 +104,19 @@ pub fn unexpected(what: impl ToString, answer: &Answer) -> Error {
 }
 
 /// The error of a conditional command whose paths the NameNode that runs it cannot check.
-pub fn unchecked_paths(what: impl ToString) -> Error {
+pub(crate) fn unchecked_paths(what: impl ToString) -> Error {
     let why = "the expected paths cannot be checked with this command; look them up first";
     Error::invalid(errno::ESTALE, what, why)
 }
 
-pub fn expect_attr(what: &'static str, answer: Answer) -> Result<Attr, Error> {
+pub(crate) fn expect_attr(what: &'static str, answer: Answer) -> Result<Attr, Error> {
     match answer {
         Answer::Attr(attr) => Ok(attr),
         other => Err(unexpected(what, &other)),
     }
 }
 
-pub fn expect_done(what: &'static str, answer: &Answer) -> Result<(), Error> {
+pub(crate) fn expect_done(what: &'static str, answer: &Answer) -> Result<(), Error> {
     match answer {
         Answer::Done => Ok(()),
         other => Err(unexpected(what, other)),

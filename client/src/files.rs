@@ -1,20 +1,20 @@
 //! Layer 4: open files. Readahead, buffered writes, write-back, background close and file locks.
 
-pub mod block_reader;
-pub mod closing;
-pub mod durability;
-pub mod handle;
-pub mod inherited;
-pub mod layer;
-pub mod locks;
-pub mod lost_found;
-pub mod opens;
+pub(crate) mod block_reader;
+pub(crate) mod closing;
+pub(crate) mod durability;
+pub(crate) mod handle;
+pub(crate) mod inherited;
+pub(crate) mod layer;
+pub(crate) mod locks;
+pub(crate) mod lost_found;
+pub(crate) mod opens;
 mod prefetch;
-pub mod read;
+pub(crate) mod read;
 mod read_reports;
 mod readahead;
-pub mod table;
-pub mod tasks;
+pub(crate) mod table;
+pub(crate) mod tasks;
 mod write;
 mod writeback;
-pub mod writer;
+pub(crate) mod writer;

@@ -8,10 +8,10 @@
 //! a session is reclaimed, so a power loss can cut off any later record. The NameNode has then run commands that the
 //! journal lacks, which the next process detects.
 
-pub mod call;
-pub mod contents;
-pub mod layer;
-pub mod record;
+pub(crate) mod call;
+pub(crate) mod contents;
+pub(crate) mod layer;
+pub(crate) mod record;
 mod segments;
 #[cfg(test)]
 mod tests;

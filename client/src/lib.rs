@@ -78,6 +78,5 @@ pub use boomfs_wire::{
 };
 
 #[cfg(test)]
-mod fake;
-#[cfg(test)]
+#[path = "../tests/simulated/suite.rs"]
 mod tests;

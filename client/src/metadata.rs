@@ -4,7 +4,7 @@
 //! through the session and are retried while the NameNode recalls a conflicting lease or delegation.
 
 mod background;
-pub mod cache;
+pub(crate) mod cache;
 mod clock;
 mod closes;
 mod delegations;
@@ -13,19 +13,19 @@ mod existing;
 mod first_blocks;
 mod flushes;
 mod free_space;
-pub mod layer;
+pub(crate) mod layer;
 mod leases;
 mod listing;
 mod loading;
 mod local_ops;
-pub mod lost_found;
+pub(crate) mod lost_found;
 mod policy;
-pub mod query;
+pub(crate) mod query;
 mod races;
-pub mod recall;
+pub(crate) mod recall;
 mod replay;
-pub mod revoked;
-pub mod setattr;
+pub(crate) mod revoked;
+pub(crate) mod setattr;
 
 #[cfg(test)]
 pub(crate) mod tests;

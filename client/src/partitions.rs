@@ -6,8 +6,8 @@
 //! where the path continues.
 
 mod confined;
-pub mod layer;
+pub(crate) mod layer;
 mod map;
 mod requests;
 mod targets;
-pub mod union;
+pub(crate) mod union;

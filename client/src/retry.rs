@@ -4,19 +4,19 @@ use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, CONFLICT_BACKOFF_MAX, CONFLICT_BAC
 use boomfs_io::Io;
 use std::time::Duration;
 
-pub fn nanos(span: Duration) -> u64 {
+pub(crate) fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// The time by which a call must finish.
 #[derive(Clone, Copy, Debug)]
-pub struct Deadline {
+pub(crate) struct Deadline {
     at_ns: u64,
     span: Duration,
 }
 
 impl Deadline {
-    pub fn after(io: &Io, span: Duration) -> Deadline {
+    pub(crate) fn after(io: &Io, span: Duration) -> Deadline {
         Deadline {
             at_ns: io.mono_ns().saturating_add(nanos(span)),
             span,
@@ -24,7 +24,7 @@ impl Deadline {
     }
 
     /// The remaining time, or `None` if the deadline has passed.
-    pub fn left(&self, io: &Io) -> Option<Duration> {
+    pub(crate) fn left(&self, io: &Io) -> Option<Duration> {
         match self.at_ns.saturating_sub(io.mono_ns()) {
             0 => None,
             ns => Some(Duration::from_nanos(ns)),
@@ -32,7 +32,7 @@ impl Deadline {
     }
 
     /// Awaits `future` without counting the time it takes.
-    pub async fn suspended<F: Future>(&mut self, io: &Io, future: F) -> F::Output {
+    pub(crate) async fn suspended<F: Future>(&mut self, io: &Io, future: F) -> F::Output {
         let began_ns = io.mono_ns();
         let output = future.await;
         self.at_ns = self
@@ -42,23 +42,23 @@ impl Deadline {
     }
 
     /// Allows the whole time again, because the call has made progress.
-    pub fn restart(&mut self, io: &Io) {
+    pub(crate) fn restart(&mut self, io: &Io) {
         *self = Deadline::after(io, self.span);
     }
 
-    pub fn postpone(&mut self, by: Duration) {
+    pub(crate) fn postpone(&mut self, by: Duration) {
         self.at_ns = self.at_ns.saturating_add(nanos(by));
     }
 
     /// The original time limit.
-    pub fn span(&self) -> Duration {
+    pub(crate) fn span(&self) -> Duration {
         self.span
     }
 }
 
 /// Exponential backoff, with jitter so that clients do not retry in step.
 #[derive(Debug)]
-pub struct Backoff {
+pub(crate) struct Backoff {
     next: Duration,
     /// Each delay grows by `1 / part`.
     part: u32,
@@ -67,7 +67,7 @@ pub struct Backoff {
 
 impl Backoff {
     /// Doubling delays.
-    pub fn new() -> Backoff {
+    pub(crate) fn new() -> Backoff {
         Backoff {
             next: BACKOFF_MIN,
             part: 1,
@@ -76,7 +76,7 @@ impl Backoff {
     }
 
     /// Short delays for a request that waits for a recall, which usually takes milliseconds.
-    pub fn for_conflict() -> Backoff {
+    pub(crate) fn for_conflict() -> Backoff {
         Backoff {
             next: CONFLICT_BACKOFF_MIN,
             part: 1,
@@ -85,7 +85,7 @@ impl Backoff {
     }
 
     /// Delays of about an eighth of the elapsed time, so that a new leader is noticed quickly.
-    pub fn slow() -> Backoff {
+    pub(crate) fn slow() -> Backoff {
         Backoff {
             part: 8,
             ..Backoff::new()
@@ -93,7 +93,7 @@ impl Backoff {
     }
 
     /// The next delay, between half and all of the current interval.
-    pub fn next(&mut self, io: &Io) -> Duration {
+    pub(crate) fn next(&mut self, io: &Io) -> Duration {
         let span = self.next;
         self.next = (span + span / self.part).min(self.max);
         let half_ns = nanos(span) / 2;
@@ -101,14 +101,14 @@ impl Backoff {
         Duration::from_nanos(half_ns.saturating_add(jitter_ns))
     }
 
-    pub async fn wait(&mut self, io: &Io) {
+    pub(crate) async fn wait(&mut self, io: &Io) {
         let span = self.next(io);
         io.sleep(span).await;
     }
 
     /// Sleeps for the next delay. Returns false at once if that would leave too little time for another attempt, whose
     /// timeout would hide why the earlier ones failed.
-    pub async fn wait_within(&mut self, io: &Io, deadline: Deadline) -> bool {
+    pub(crate) async fn wait_within(&mut self, io: &Io, deadline: Deadline) -> bool {
         let span = self.next(io);
         let for_attempt = (deadline.span / 32).min(BACKOFF_MAX);
         match deadline.left(io) {

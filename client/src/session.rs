@@ -4,19 +4,19 @@
 //! interpret commands; the layer above observes them through [`hooks::Hooks`].
 
 mod addresses;
-pub mod admission;
-pub mod backup;
+pub(crate) mod admission;
+pub(crate) mod backup;
 mod discovery;
 mod driver;
 mod handshake;
-pub mod hooks;
-pub mod layer;
+pub(crate) mod hooks;
+pub(crate) mod layer;
 mod liveness;
 mod reclaim;
-pub mod referral;
+pub(crate) mod referral;
 mod relay;
 mod renewals;
 mod resume;
 mod sender;
-pub mod state;
-pub mod streams;
+pub(crate) mod state;
+pub(crate) mod streams;

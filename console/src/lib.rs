@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** the console is an ordinary client of the cluster. It only runs queries, so it follows failovers, works
 //! on followers and cannot change the filesystem.
+#![doc(hidden)]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -11,14 +12,12 @@
 mod assets;
 mod cluster;
 mod listener;
-#[doc(hidden)]
 pub mod metrics;
 mod queries;
 mod server;
 mod tls;
 mod token;
 
-#[doc(hidden)]
 pub use {
     cluster::Cluster,
     server::{Config, FileServer, Server},
@@ -30,7 +29,6 @@ use std::path::{Path, PathBuf};
 /// Why the HTTP server cannot start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum Error {
     /// The address cannot be bound.
     #[error("cannot listen for HTTP on {addr}: {cause}; choose another HOST:PORT with {option}")]

@@ -27,13 +27,13 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// The timeout differs from the usual scrape intervals, to avoid racing with a scrape.
-    pub const CONSOLE: Limits = Limits {
+    pub(crate) const CONSOLE: Limits = Limits {
         connections: 128,
         stall: Duration::from_secs(25),
         has_uploads: false,
     };
     /// A transfer may pause for as long as in HDFS.
-    pub const FILES: Limits = Limits {
+    pub(crate) const FILES: Limits = Limits {
         connections: 4096,
         stall: Duration::from_secs(480),
         has_uploads: true,
@@ -52,7 +52,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub fn new(socket: TcpListener, tls: Option<Tls>, limits: Limits) -> Listener {
+    pub(crate) fn new(socket: TcpListener, tls: Option<Tls>, limits: Limits) -> Listener {
         Listener {
             socket,
             tls,

@@ -25,7 +25,7 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    pub fn routes(self) -> Router {
+    pub(crate) fn routes(self) -> Router {
         Router::new()
             .route("/metrics", get(scrape))
             .with_state(Arc::new(self))

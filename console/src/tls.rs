@@ -78,7 +78,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    pub fn new(certificate: Certificate) -> Result<Tls, Error> {
+    pub(crate) fn new(certificate: Certificate) -> Result<Tls, Error> {
         Ok(Tls {
             acceptor: certificate.load()?,
             certificate,
@@ -86,7 +86,7 @@ impl Tls {
         })
     }
 
-    pub fn acceptor(&mut self) -> TlsAcceptor {
+    pub(crate) fn acceptor(&mut self) -> TlsAcceptor {
         if self.loaded.elapsed() >= RELOAD_INTERVAL {
             self.loaded = Instant::now();
             match self.certificate.load() {

@@ -17,7 +17,7 @@ pub(crate) struct Token(String);
 
 impl Token {
     /// Reads a token. A missing file is created with a random one.
-    pub fn load(path: &Path) -> Result<Token, Error> {
+    pub(crate) fn load(path: &Path) -> Result<Token, Error> {
         let random = || Ok(digest(&Io::real().random_secret()?) + "\n");
         let read = create_secret(path, random).and_then(|()| boomfs_io::text::read(path));
         let text = read.map_err(|cause| Error::file(path, "a token", cause))?;
@@ -33,12 +33,12 @@ impl Token {
         Ok(Token(text.to_owned()))
     }
 
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Whether the request carries this token. The comparison takes constant time.
-    pub fn authorizes(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn authorizes(&self, headers: &HeaderMap) -> bool {
         headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.split_once(' '))

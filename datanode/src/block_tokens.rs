@@ -50,8 +50,8 @@ pub(crate) struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
-    fn is(&self, part: &str) -> bool {
-        self.met.badge().is_some_and(|peer| peer.part == part)
+    fn is(&self, role: &str) -> bool {
+        self.met.badge().is_some_and(|peer| peer.role == role)
     }
 }
 
@@ -62,7 +62,7 @@ fn refused(block: BlockId, why: &str) -> Failure {
 /// The IDs to check for revocation: the peer's certificate and, if different, the token holder's.
 fn numbers_of(met: &PeerAuth, holder: Option<u64>) -> [Option<u64>; 2] {
     let principal = met.badge();
-    let own = principal.map(|principal| match principal.part == role::DATANODE {
+    let own = principal.map(|principal| match principal.role == role::DATANODE {
         // A DataNode is revoked by its nonce, which is its certificate ID without the lowest bit.
         true => principal.number >> 1,
         false => principal.number,
@@ -78,7 +78,7 @@ fn is_among(revoked: &BTreeSet<u64>, numbers: [Option<u64>; 2]) -> bool {
 
 impl Authorizer {
     /// Records revoked certificate IDs.
-    pub fn revoke(&self, numbers: &[u64]) {
+    pub(crate) fn revoke(&self, numbers: &[u64]) {
         self.revoked.change(|revoked| {
             let before = revoked.len();
             Arc::make_mut(revoked).extend(numbers);
@@ -87,17 +87,17 @@ impl Authorizer {
     }
 
     /// The IDs of the revoked certificates.
-    pub fn revoked(&self) -> watch::Receiver<Arc<BTreeSet<u64>>> {
+    pub(crate) fn revoked(&self) -> watch::Receiver<Arc<BTreeSet<u64>>> {
         self.revoked.subscribe()
     }
 
     /// Whether the peer's certificate or the token holder's has been revoked.
-    pub fn is_revoked(&self, met: &PeerAuth, holder: Option<u64>) -> bool {
+    pub(crate) fn is_revoked(&self, met: &PeerAuth, holder: Option<u64>) -> bool {
         is_among(&self.revoked.get(), numbers_of(met, holder))
     }
 
     /// Completes when [`Authorizer::is_revoked`] becomes true.
-    pub async fn until_revoked(&self, met: &PeerAuth, holder: Option<u64>) {
+    pub(crate) async fn until_revoked(&self, met: &PeerAuth, holder: Option<u64>) {
         let numbers = numbers_of(met, holder);
         let mut revoked = self.revoked.subscribe();
         // Cannot fail: `self` owns the sender.
@@ -105,7 +105,7 @@ impl Authorizer {
     }
 
     /// Replaces a NameNode's signing keys.
-    pub fn learn(&self, namenode: &str, received: &BlockTokenKeys, now_ns: u64) {
+    pub(crate) fn learn(&self, namenode: &str, received: &BlockTokenKeys, now_ns: u64) {
         let keys = received.keys.iter();
         let keys = keys.map(|(period, key)| (*period, MacKey::new(key)));
         let received = SigningKeys {
@@ -120,7 +120,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// The token is missing or invalid, or has expired ([`GRANT_EXPIRED`]).
-    pub fn check(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> Res<()> {
+    pub(crate) fn check(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> Res<()> {
         if *visit.met == PeerAuth::Anybody {
             return Ok(());
         }
@@ -218,7 +218,7 @@ impl Authorizer {
     }
 
     /// Whether a request authenticates its sender with a valid token. Always true in a cluster without certificates.
-    pub fn knows(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> bool {
+    pub(crate) fn knows(&self, visit: &RequestContext<'_>, message: &ToDataNode) -> bool {
         let has_grant = match message {
             ToDataNode::Read { grant, .. }
             | ToDataNode::CountHoles { grant, .. }
@@ -319,9 +319,9 @@ mod tests {
     const BLOCK: BlockId = BlockId(7);
     const KEY: [u8; 32] = [3; 32];
 
-    fn met(part: &str, number: u64) -> PeerAuth {
-        let part = part.to_owned();
-        PeerAuth::Known(Principal { part, number })
+    fn met(role: &str, number: u64) -> PeerAuth {
+        let role = role.to_owned();
+        PeerAuth::Known(Principal { role, number })
     }
 
     fn grant(writes: bool) -> BlockToken {

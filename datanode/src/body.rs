@@ -37,23 +37,23 @@ impl From<Bytes> for Body {
 }
 
 impl Body {
-    pub fn arriving(len: usize) -> Body {
+    pub(crate) fn arriving(len: usize) -> Body {
         Body {
             len,
             shared: Arc::default(),
         }
     }
 
-    pub fn empty() -> Body {
+    pub(crate) fn empty() -> Body {
         Bytes::new().into()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Publishes what is new in the bytes that have arrived so far.
-    pub fn extend_to(&self, arrived: &[u8], now_ns: u64) {
+    pub(crate) fn extend_to(&self, arrived: &[u8], now_ns: u64) {
         let mut state = lock(&self.shared.state);
         let end = state.parts.last().map_or(0, |(at, part)| at + part.len());
         if let Some(new) = arrived.get(end..).filter(|new| !new.is_empty()) {
@@ -64,7 +64,7 @@ impl Body {
     }
 
     /// Publishes the whole body, or that the rest will not arrive.
-    pub fn finish(&self, whole: Option<Bytes>) {
+    pub(crate) fn finish(&self, whole: Option<Bytes>) {
         let mut state = lock(&self.shared.state);
         state.parts = Vec::new();
         state.outcome =
@@ -72,25 +72,25 @@ impl Body {
         self.shared.changed.notify_waiters();
     }
 
-    pub fn note_progress(&self, now_ns: u64) {
+    pub(crate) fn note_progress(&self, now_ns: u64) {
         lock(&self.shared.state).progress_ns = now_ns;
     }
 
-    pub fn progress_ns(&self) -> u64 {
+    pub(crate) fn progress_ns(&self) -> u64 {
         lock(&self.shared.state).progress_ns
     }
 
     /// The whole body, if it has arrived.
-    pub fn complete(&self) -> Option<Bytes> {
+    pub(crate) fn complete(&self) -> Option<Bytes> {
         lock(&self.shared.state).outcome.clone()?.ok()
     }
 
-    pub async fn whole(&self) -> Res<Bytes> {
+    pub(crate) async fn whole(&self) -> Res<Bytes> {
         self.wait(|state| state.outcome.clone()).await
     }
 
     /// The next bytes. `offset` must be 0 or the end of an earlier result.
-    pub async fn part(&self, offset: usize) -> Res<Bytes> {
+    pub(crate) async fn part(&self, offset: usize) -> Res<Bytes> {
         self.wait(|state| match &state.outcome {
             Some(outcome) => Some(outcome.clone().map(|whole| whole.slice(offset..))),
             None => {

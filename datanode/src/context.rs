@@ -92,7 +92,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub fn new(
+    pub(crate) fn new(
         io: Io,
         store: Arc<Store>,
         metrics: Arc<Metrics>,
@@ -129,7 +129,7 @@ impl Context {
     }
 
     /// Whether a peer may connect. Each request is authorized separately.
-    pub fn allows_peer(&self, met: &PeerAuth) -> bool {
+    pub(crate) fn allows_peer(&self, met: &PeerAuth) -> bool {
         match met {
             PeerAuth::Anybody => true,
             PeerAuth::Known(_) => !self.authorizer.is_revoked(met, None),
@@ -139,7 +139,7 @@ impl Context {
     }
 
     /// Sends an idempotent request to another DataNode, on a pooled connection if there is one.
-    pub async fn ask_peer(
+    pub(crate) async fn ask_peer(
         &self,
         peer: &NodeAddr,
         message: &ToDataNode,
@@ -166,7 +166,7 @@ impl Context {
     }
 
     /// Connects to another DataNode, for block data.
-    pub async fn connect(&self, peer: &NodeAddr, deadline: Duration) -> Res<Downstream> {
+    pub(crate) async fn connect(&self, peer: &NodeAddr, deadline: Duration) -> Res<Downstream> {
         let io = match self.plaintext_data {
             true => self.io.in_clear(),
             false => self.io.clone(),
@@ -175,7 +175,7 @@ impl Context {
     }
 
     /// Rejects a request for another cluster. Returns this node's ID.
-    pub async fn check_cluster(&self, cluster: ClusterId) -> Res<NodeId> {
+    pub(crate) async fn check_cluster(&self, cluster: ClusterId) -> Res<NodeId> {
         let identity = self.store.identity().await;
         if identity.cluster.0 == 0 {
             return Err(fail(
@@ -194,7 +194,7 @@ impl Context {
     }
 
     /// Rejects a request for another node or with an invalid pipeline. Returns this node's ID.
-    pub async fn check_node(
+    pub(crate) async fn check_node(
         &self,
         cluster: ClusterId,
         node: NodeId,
@@ -211,7 +211,7 @@ impl Context {
     }
 
     /// Verifies a replica in the background. Corruption is reported to the NameNodes.
-    pub fn suspect(self: &Arc<Self>, block: BlockId) {
+    pub(crate) fn suspect(self: &Arc<Self>, block: BlockId) {
         {
             let mut suspects = lock(&self.suspects);
             if suspects.len() >= MAX_SUSPECTS || !suspects.insert(block) {
@@ -231,7 +231,7 @@ impl Context {
     }
 
     /// Disk usage and scrub progress, as reported to the NameNodes.
-    pub fn disk(&self) -> DiskState {
+    pub(crate) fn disk(&self) -> DiskState {
         let mut disk = self.store.shared().disk_space.disk();
         self.scrubber
             .fill_disk_state(scrub::size(&self.store), &mut disk);

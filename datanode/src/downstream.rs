@@ -38,7 +38,7 @@ fn broken(NodeAddr { node, addr }: &NodeAddr, why: impl Display) -> Failure {
 }
 
 impl Downstream {
-    pub async fn connect(
+    pub(crate) async fn connect(
         io: &Io,
         node: &NodeAddr,
         meter: &Meter,
@@ -77,12 +77,12 @@ impl Downstream {
         Ok(Downstream { sender, receiver })
     }
 
-    pub fn node(&self) -> &NodeAddr {
+    pub(crate) fn node(&self) -> &NodeAddr {
         &self.sender.node
     }
 
     /// Sends a request and waits for the reply. After a timeout or transport error, discard the connection.
-    pub async fn ask(
+    pub(crate) async fn ask(
         &mut self,
         io: &Io,
         message: &ToDataNode,
@@ -93,7 +93,7 @@ impl Downstream {
     }
 
     /// Like [`Downstream::ask`], and also returns the body of the reply.
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &mut self,
         io: &Io,
         message: &ToDataNode,
@@ -113,7 +113,7 @@ impl Downstream {
 
 impl Sender {
     /// Sends a request as fast as its body arrives. The timeout is that of [`Receiver::receive`].
-    pub async fn send(&mut self, message: &ToDataNode, body: &Body) -> Res<()> {
+    pub(crate) async fn send(&mut self, message: &ToDataNode, body: &Body) -> Res<()> {
         let writer = &mut self.writer;
         let sent = async {
             if let Some(whole) = body.complete() {
@@ -135,7 +135,12 @@ impl Sender {
 impl Receiver {
     /// Waits for the answer to the request with this body, until the connection has been idle for `limit`. The time in
     /// which the body arrives here does not count.
-    pub async fn receive(&mut self, io: &Io, body: &Body, limit: Duration) -> Res<FromDataNode> {
+    pub(crate) async fn receive(
+        &mut self,
+        io: &Io,
+        body: &Body,
+        limit: Duration,
+    ) -> Res<FromDataNode> {
         Ok(self.receive_with_body(io, body, limit).await?.0)
     }
 

@@ -19,6 +19,7 @@
 //! **Architecture invariant:** a DataNode makes no cluster decisions. It deletes replicas only on command, accepts
 //! commands only from a block's own partition and with the highest ballot that it has stored for that partition, and
 //! never serves a client data that fails its checksum.
+#![doc(hidden)]
 
 mod block_tokens;
 mod body;
@@ -31,7 +32,6 @@ mod error;
 mod link;
 mod metrics;
 #[cfg(feature = "mutants")]
-#[doc(hidden)]
 pub mod mutant;
 mod mutex;
 mod namenodes;
@@ -55,7 +55,6 @@ mod sources;
 mod store;
 mod stripe_cache;
 
-#[doc(hidden)]
 pub use {
     boomfs_wire::Site,
     error::Error,

@@ -71,7 +71,7 @@ pub(crate) struct Registration {
 
 impl Link {
     /// `partition` is `None` for a NameNode of the root partition.
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         namenode: String,
         partition: Option<&PartitionAddresses>,
@@ -90,7 +90,7 @@ impl Link {
     }
 
     /// Keeps the link up until told to stop.
-    pub async fn run(self, stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, stop: watch::Receiver<bool>) {
         self.reconnect(stop).await;
         self.context.reporter.remove(&self.queue);
     }

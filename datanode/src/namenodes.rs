@@ -28,12 +28,12 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    pub fn members(&self) -> Members {
+    pub(crate) fn members(&self) -> Members {
         self.lists.values().flatten().cloned().collect()
     }
 
     /// The addresses to connect to.
-    pub fn addresses(&self) -> BTreeSet<String> {
+    pub(crate) fn addresses(&self) -> BTreeSet<String> {
         let is_new = |(nonce, _): &(u64, String)| !self.reached.values().any(|own| own == nonce);
         let learned = self.members().into_iter().filter(is_new);
         let learned = learned.map(|(_, addr)| addr);
@@ -79,7 +79,7 @@ impl NameNodes {
     }
 
     /// Sets what is known before any NameNode has answered.
-    pub fn start(&self, configured: Vec<String>, stored: Members) {
+    pub(crate) fn start(&self, configured: Vec<String>, stored: Members) {
         self.known.set(Known {
             configured,
             lists: BTreeMap::from([(String::new(), stored)]),
@@ -89,7 +89,7 @@ impl NameNodes {
 
     /// `None` if another address leads to the same NameNode and is in use. A NameNode accepts only the newest
     /// connection of a DataNode, so two links would keep displacing each other.
-    pub fn claim(&self, stream: &Stream) -> Option<Claim<'_>> {
+    pub(crate) fn claim(&self, stream: &Stream) -> Option<Claim<'_>> {
         let remote = match stream.met().badge() {
             Some(principal) => Remote::Certificate(principal.number),
             None => Remote::Socket(stream.peer_addr()),
@@ -99,7 +99,7 @@ impl NameNodes {
     }
 
     /// Applies a list from the NameNode at `from`. Returns false for any other message.
-    pub fn receive(&self, from: &str, message: &FromNameNode) -> bool {
+    pub(crate) fn receive(&self, from: &str, message: &FromNameNode) -> bool {
         let FromNameNode::NameNodes {
             sender,
             ballot,
@@ -124,7 +124,7 @@ impl NameNodes {
     }
 
     /// Notes a failed attempt to register at an address. Its NameNode may have moved.
-    pub fn unreachable(&self, addr: &str) {
+    pub(crate) fn unreachable(&self, addr: &str) {
         self.known
             .change(|known| known.reached.remove(addr).is_some());
     }

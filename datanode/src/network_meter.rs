@@ -31,7 +31,7 @@ struct State {
 pub(crate) struct Transfer<'a>(&'a NetworkMeter);
 
 impl NetworkMeter {
-    pub fn new(io: Io) -> NetworkMeter {
+    pub(crate) fn new(io: Io) -> NetworkMeter {
         NetworkMeter {
             io,
             bytes: Meter::default(),
@@ -48,13 +48,13 @@ impl NetworkMeter {
         state
     }
 
-    pub fn transfer(&self) -> Transfer<'_> {
+    pub(crate) fn transfer(&self) -> Transfer<'_> {
         self.state().transfers += 1;
         Transfer(self)
     }
 
     /// Bytes per second in the busier direction while there were transfers, in the last period; 0 if there is no rate.
-    pub fn transfer_rate(&self) -> u64 {
+    pub(crate) fn transfer_rate(&self) -> u64 {
         let mut state = self.state();
         if state.counted_ns - state.began_ns >= PERIOD_NS {
             let (received, sent) = (self.bytes.received(), self.bytes.sent());

@@ -20,7 +20,7 @@ pub(crate) struct OutgoingCopy<'a> {
 }
 
 impl<'a> OutgoingCopy<'a> {
-    pub async fn open(
+    pub(crate) async fn open(
         context: &'a Context,
         target: &NodeAddr,
         (block, generation): (BlockId, Generation),
@@ -50,7 +50,7 @@ impl<'a> OutgoingCopy<'a> {
     }
 
     /// Waits for its share of the DataNode's bandwidth for copies.
-    pub async fn write(&mut self, offset: u64, data: Bytes, checksums: Vec<u32>) -> Res<()> {
+    pub(crate) async fn write(&mut self, offset: u64, data: Bytes, checksums: Vec<u32>) -> Res<()> {
         let (io, length) = (&self.context.io, data.len() as u64);
         let packet = ToDataNode::Packet {
             parts: vec![PacketRange {
@@ -69,7 +69,7 @@ impl<'a> OutgoingCopy<'a> {
     }
 
     /// Returns when the target has synced and reported the copy.
-    pub async fn close(mut self) -> Res<()> {
+    pub(crate) async fn close(mut self) -> Res<()> {
         let (io, close) = (&self.context.io, ToDataNode::ClosePipeline);
         written(
             self.downstream

@@ -14,19 +14,19 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    pub fn new(rate: u64) -> Pacer {
+    pub(crate) fn new(rate: u64) -> Pacer {
         Pacer {
             rate: AtomicU64::new(rate),
             next_ns: Mutex::new(0),
         }
     }
 
-    pub fn set_rate(&self, rate: u64) {
+    pub(crate) fn set_rate(&self, rate: u64) {
         self.rate.store(rate, Ordering::Relaxed);
     }
 
     /// Waits until earlier transfers have had their time, and reserves that of `bytes`.
-    pub async fn admit(&self, io: &Io, bytes: usize) {
+    pub(crate) async fn admit(&self, io: &Io, bytes: usize) {
         let rate = self.rate.load(Ordering::Relaxed);
         let Some(span_ns) = (bytes as u64)
             .saturating_mul(1_000_000_000)

@@ -55,7 +55,7 @@ fn footer(tail: &[u8]) -> Option<(Stripe, u64)> {
 
 impl Label {
     /// `checksums`: the [`piece_checksums`] of all parts, one part after the other.
-    pub fn new(mut stripe: Stripe, block_size: u64, checksums: Vec<u8>) -> Label {
+    pub(crate) fn new(mut stripe: Stripe, block_size: u64, checksums: Vec<u8>) -> Label {
         let mut bytes = checksums;
         bytes.resize(stripe.label_bytes() as usize - FOOTER, 0);
         bytes.extend(MAGIC);
@@ -79,12 +79,12 @@ impl Label {
     }
 
     /// The length of the label that ends with these bytes.
-    pub fn length(tail: &[u8]) -> Option<u64> {
+    pub(crate) fn length(tail: &[u8]) -> Option<u64> {
         footer(tail).map(|(stripe, _)| stripe.label_bytes())
     }
 
     /// `None` unless the bytes are an intact label.
-    pub fn parse(bytes: Vec<u8>) -> Option<Label> {
+    pub(crate) fn parse(bytes: Vec<u8>) -> Option<Label> {
         let (mut stripe, block_size) = footer(&bytes)?;
         let (covered, digest) = bytes.split_last_chunk()?;
         stripe.digest = digest_number(covered).max(1);
@@ -98,7 +98,7 @@ impl Label {
     }
 
     /// Whether these are the chunk checksums of whole pieces of a part, from an offset on.
-    pub fn matches(&self, index: usize, offset: u64, chunks: &[u32]) -> bool {
+    pub(crate) fn matches(&self, index: usize, offset: u64, chunks: &[u32]) -> bool {
         let start = 4 * ((index as u64 * self.stripe.part_bytes() + offset) / PIECE) as usize;
         let found = piece_checksums(chunks);
         index < self.stripe.code.parts()

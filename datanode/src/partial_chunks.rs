@@ -18,7 +18,7 @@ pub(crate) struct PartialChunks {
 }
 
 impl PartialChunks {
-    pub fn complete((data, crcs): Checked) -> PartialChunks {
+    pub(crate) fn complete((data, crcs): Checked) -> PartialChunks {
         PartialChunks {
             intact: vec![true; crcs.len()],
             failures: Vec::new(),
@@ -27,7 +27,7 @@ impl PartialChunks {
         }
     }
 
-    pub fn missing(length: u64, failures: Vec<Failure>) -> PartialChunks {
+    pub(crate) fn missing(length: u64, failures: Vec<Failure>) -> PartialChunks {
         let chunks = (length as usize).div_ceil(CHUNK);
         PartialChunks {
             data: vec![0; length as usize].into(),
@@ -38,7 +38,7 @@ impl PartialChunks {
     }
 
     /// Verifies what a source has stored. It may have more or fewer than `length` bytes.
-    pub fn verify((mut data, mut crcs): Checked, length: u64) -> PartialChunks {
+    pub(crate) fn verify((mut data, mut crcs): Checked, length: u64) -> PartialChunks {
         let (length, stored) = (length as usize, data.len());
         let matches = |(bytes, crc): (&[u8], &u32)| chunk_checksum(bytes) == *crc;
         let mut intact = Vec::from_iter(data.chunks(CHUNK).zip(&crcs).map(matches));
@@ -60,20 +60,20 @@ impl PartialChunks {
         }
     }
 
-    pub fn count_intact(&self) -> usize {
+    pub(crate) fn count_intact(&self) -> usize {
         self.intact.iter().filter(|intact| **intact).count()
     }
 
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         !self.intact.contains(&false)
     }
 
-    pub fn has(&self, chunk: usize) -> bool {
+    pub(crate) fn has(&self, chunk: usize) -> bool {
         self.intact.get(chunk) == Some(&true)
     }
 
     /// Takes the missing chunks from another source of the same range.
-    pub fn fill(&mut self, mut other: PartialChunks) {
+    pub(crate) fn fill(&mut self, mut other: PartialChunks) {
         self.failures.append(&mut other.failures);
         if other.is_complete() && self.count_intact() == 0 {
             (self.data, self.crcs, self.intact) = (other.data, other.crcs, other.intact);
@@ -92,7 +92,7 @@ impl PartialChunks {
     }
 
     /// A part of the range. It must begin at a chunk.
-    pub fn slice(&self, bytes: Range<usize>) -> PartialChunks {
+    pub(crate) fn slice(&self, bytes: Range<usize>) -> PartialChunks {
         let chunks = bytes.start / CHUNK..bytes.end.div_ceil(CHUNK);
         PartialChunks {
             data: self.data.slice(bytes),
@@ -103,7 +103,7 @@ impl PartialChunks {
     }
 
     /// The byte ranges of the missing chunks, if the first chunk is at `start`.
-    pub fn gaps(&self, start: u64) -> Vec<Range<u64>> {
+    pub(crate) fn gaps(&self, start: u64) -> Vec<Range<u64>> {
         let (mut gaps, mut at) = (Vec::new(), start);
         for run in self.intact.chunk_by(|one, other| one == other) {
             let end = (at + (run.len() * CHUNK) as u64).min(start + self.data.len() as u64);
@@ -116,7 +116,7 @@ impl PartialChunks {
     }
 
     /// Fails if chunks are missing and a source that may have them has not answered.
-    pub fn require_answers(&self) -> Res<()> {
+    pub(crate) fn require_answers(&self) -> Res<()> {
         let is_silent = |failure: &&Failure| !matches!(failure.errno, EIO | ESTALE | ENXIO);
         match self.failures.iter().find(is_silent) {
             Some(failure) if !self.is_complete() => Err(fail(EHOSTUNREACH, &failure.message)),
@@ -125,7 +125,7 @@ impl PartialChunks {
     }
 
     /// The data, which is at `start` of a block. If some is missing: EIO, or EHOSTUNREACH if its source may return.
-    pub fn require(self, block: BlockId, start: u64) -> Res<Checked> {
+    pub(crate) fn require(self, block: BlockId, start: u64) -> Res<Checked> {
         let Some(Range { start, end }) = self.gaps(start).into_iter().next() else {
             return Ok((self.data, self.crcs));
         };

@@ -33,7 +33,7 @@ pub(crate) struct PartitionLinks {
 
 impl PartitionLinks {
     /// Reads the stored partitions.
-    pub async fn load(
+    pub(crate) async fn load(
         context: Arc<Context>,
         data: &Path,
         about: Arc<Registration>,
@@ -61,7 +61,7 @@ impl PartitionLinks {
     }
 
     /// Follows the list of partitions until told to stop.
-    pub async fn keep(mut self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn keep(mut self, mut stop: watch::Receiver<bool>) {
         let mut known = self.context.partitions.0.subscribe();
         loop {
             self.connect();

@@ -29,7 +29,7 @@ impl Default for Partitions {
 impl Partitions {
     /// Adds partitions and updates their addresses. None is ever removed: a root partition that was restored from a
     /// backup may have forgotten it.
-    pub fn learn(&self, version: u64, partitions: &[PartitionAddresses]) {
+    pub(crate) fn learn(&self, version: u64, partitions: &[PartitionAddresses]) {
         self.0.change(|(latest, known)| {
             if version < *latest {
                 return false;
@@ -52,13 +52,13 @@ impl Partitions {
     }
 
     /// Whether some partition has been removed.
-    pub fn has_removed(&self) -> bool {
+    pub(crate) fn has_removed(&self) -> bool {
         let (_, known) = self.0.get();
         known.values().any(|known| known.namenodes.is_empty())
     }
 
     /// The message that tells the root partition which partitions are known here, unless there are none.
-    pub fn report(&self, store: &Store) -> Option<ToNameNode> {
+    pub(crate) fn report(&self, store: &Store) -> Option<ToNameNode> {
         let entry = |known: PartitionAddresses| {
             let has_replicas = !store.blocks_of(known.number, 1).is_empty();
             (known.number, known.cluster, has_replicas)
@@ -68,7 +68,7 @@ impl Partitions {
     }
 
     /// Moves some replicas of a partition to the trash, provided that it has been removed and was served by this group.
-    pub async fn discard(&self, store: &Arc<Store>, number: u32, group: ClusterId) {
+    pub(crate) async fn discard(&self, store: &Arc<Store>, number: u32, group: ClusterId) {
         let is_removed =
             |known: &PartitionAddresses| known.cluster == group && known.namenodes.is_empty();
         if !self.0.get().1.get(&number).is_some_and(is_removed) {

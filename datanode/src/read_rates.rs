@@ -30,7 +30,7 @@ struct State {
 pub(crate) struct ReadRates(Mutex<State>);
 
 impl ReadRates {
-    pub fn count(&self, block: BlockId, bytes: u64) {
+    pub(crate) fn count(&self, block: BlockId, bytes: u64) {
         let read = &mut lock(&self.0).read;
         if read.len() < MAX_COUNTED || read.contains_key(&block) {
             *read.entry(block).or_default() += bytes;
@@ -38,7 +38,7 @@ impl ReadRates {
     }
 
     /// The current rates. Ends the window if it is due.
-    pub fn rates(&self, now_ns: u64) -> Vec<(BlockId, u64)> {
+    pub(crate) fn rates(&self, now_ns: u64) -> Vec<(BlockId, u64)> {
         let mut state = lock(&self.0);
         let elapsed_ns = now_ns.saturating_sub(*state.since_ns.get_or_insert(now_ns));
         if elapsed_ns >= WINDOW_NS {

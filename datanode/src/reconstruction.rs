@@ -49,7 +49,7 @@ pub(crate) async fn combine_replicas(context: &Context, at: &LocatedBlock) -> Re
 }
 
 impl Reconstruction<'_> {
-    pub async fn run(&self, context: &Context) -> Res<()> {
+    pub(crate) async fn run(&self, context: &Context) -> Res<()> {
         let lost = match self.lacks_only_lost_chunks(context).await? {
             Some(lost) => lost,
             None => self.store(context).await?,

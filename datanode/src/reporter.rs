@@ -95,14 +95,14 @@ impl Queue {
     }
 
     /// Waits for an urgent change.
-    pub async fn urgent(&self) {
+    pub(crate) async fn urgent(&self) {
         while !self.lock().urgent {
             self.wake.notified().await;
         }
     }
 
     /// Drains the queue.
-    pub fn take(&self) -> Batch {
+    pub(crate) fn take(&self) -> Batch {
         let mut w = self.lock();
         w.urgent = false;
         Batch {
@@ -115,7 +115,7 @@ impl Queue {
     }
 
     /// Marks a batch as sent, either incrementally or in a full report.
-    pub fn sent(&self, number: u64) {
+    pub(crate) fn sent(&self, number: u64) {
         self.sent.change(|now| {
             let more = number > now.number;
             now.number = number.max(now.number);
@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Records whether the NameNode is a connected leader.
-    pub fn set_leads(&self, leads: bool) {
+    pub(crate) fn set_leads(&self, leads: bool) {
         self.sent.change(|now| {
             let other = now.leads != leads;
             now.leads = leads;
@@ -137,7 +137,7 @@ impl Queue {
     }
 
     /// Sends a message after the changes so far.
-    pub fn send(&self, message: ToNameNode) {
+    pub(crate) fn send(&self, message: ToNameNode) {
         let mut w = self.lock();
         w.messages.push(message);
         w.urgent = true;
@@ -145,7 +145,7 @@ impl Queue {
     }
 
     /// Answers a request for a sync.
-    pub fn synced(&self, number: u64) {
+    pub(crate) fn synced(&self, number: u64) {
         let mut w = self.lock();
         w.synced = Some(number);
         w.urgent = true;
@@ -153,7 +153,7 @@ impl Queue {
     }
 
     /// Requests an immediate full report.
-    pub fn want_full(&self) {
+    pub(crate) fn want_full(&self) {
         let mut w = self.lock();
         w.overflow = true;
         w.changes.clear();
@@ -178,7 +178,7 @@ impl Reporter {
     }
 
     /// Adds the queue of a NameNode.
-    pub fn add(&self, partition: u32) -> Arc<Queue> {
+    pub(crate) fn add(&self, partition: u32) -> Arc<Queue> {
         let queue = Arc::new(Queue::new(partition));
         self.lock()
             .entry(partition)
@@ -188,7 +188,7 @@ impl Reporter {
     }
 
     /// Removes the queue of a NameNode that has left its partition.
-    pub fn remove(&self, queue: &Arc<Queue>) {
+    pub(crate) fn remove(&self, queue: &Arc<Queue>) {
         queue.set_leads(false);
         if let Some(queues) = self.lock().get_mut(&queue.partition) {
             queues.retain(|other| !Arc::ptr_eq(other, queue));
@@ -209,17 +209,17 @@ impl Reporter {
     }
 
     /// Reports a change no later than the next heartbeat.
-    pub fn changed(&self, info: ReplicaInfo) {
+    pub(crate) fn changed(&self, info: ReplicaInfo) {
         self.put(info.block, Change::There(info), false);
     }
 
     /// Reports a change immediately.
-    pub fn changed_now(&self, info: ReplicaInfo) -> Ticket {
+    pub(crate) fn changed_now(&self, info: ReplicaInfo) -> Ticket {
         self.put(info.block, Change::There(info), true)
     }
 
     /// Sends a message to the leader of a block's partition, if one is connected.
-    pub fn tell_leader(&self, block: BlockId, message: &ToNameNode) {
+    pub(crate) fn tell_leader(&self, block: BlockId, message: &ToNameNode) {
         let all = self.lock();
         let queues = all.get(&block.partition()).into_iter().flatten();
         queues
@@ -228,13 +228,13 @@ impl Reporter {
     }
 
     /// Reports a deletion immediately.
-    pub fn gone(&self, block: BlockId) {
+    pub(crate) fn gone(&self, block: BlockId) {
         self.put(block, Change::Gone, true);
     }
 
     /// Waits up to one second for a change to be sent to the leader. Followers may lag, because a new leader requests a
     /// full report.
-    pub async fn wait(&self, io: &Io, ticket: Ticket) {
+    pub(crate) async fn wait(&self, io: &Io, ticket: Ticket) {
         let told = async {
             for (queue, number) in ticket.0 {
                 let mut sent = queue.sent.subscribe();

@@ -27,7 +27,7 @@ pub(crate) struct File {
 
 impl File {
     /// Applies the stored revocations. A corrupt file is ignored, because the NameNodes send them all again.
-    pub async fn load(context: Arc<Context>, data: &Path) -> Result<File, Error> {
+    pub(crate) async fn load(context: Arc<Context>, data: &Path) -> Result<File, Error> {
         let path = data.join(NAME);
         let mut numbers: Vec<u64> = Vec::new();
         if context.io.exists(&path).await {
@@ -47,7 +47,7 @@ impl File {
     }
 
     /// Rewrites the file after each revocation, until told to stop.
-    pub async fn keep(mut self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn keep(mut self, mut stop: watch::Receiver<bool>) {
         let mut revoked = self.context.authorizer.revoked();
         loop {
             let all = tokio::select! {

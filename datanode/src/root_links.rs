@@ -63,7 +63,7 @@ pub(crate) struct RootLinks {
 impl RootLinks {
     /// Reads the stored addresses. They are not used if all configured ones are new: the directory may be part of a
     /// copy of the cluster, which must stay away from the original.
-    pub async fn load(
+    pub(crate) async fn load(
         context: Arc<Context>,
         data: &Path,
         configured: Vec<String>,
@@ -88,7 +88,7 @@ impl RootLinks {
     }
 
     /// Follows the known NameNodes until told to stop.
-    pub async fn keep(mut self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn keep(mut self, mut stop: watch::Receiver<bool>) {
         let mut changes = self.context.namenodes.known.subscribe();
         let mut is_failing = false;
         loop {

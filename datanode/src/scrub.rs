@@ -87,7 +87,7 @@ async fn load(io: &Io, path: &Path) -> io::Result<Option<Progress>> {
 
 impl Scrubber {
     /// Loads the progress saved in the data directory.
-    pub async fn open(io: &Io, data: &Path, how: Scrub, metrics: &Arc<Metrics>) -> Scrubber {
+    pub(crate) async fn open(io: &Io, data: &Path, how: Scrub, metrics: &Arc<Metrics>) -> Scrubber {
         let path = data.join("scrub");
         let known = load(io, &path).await.unwrap_or_else(|e| {
             tracing::warn!(
@@ -112,7 +112,7 @@ impl Scrubber {
     }
 
     /// Starts a pass at the full rate. Returns false if scrubbing is disabled.
-    pub fn start_now(&self) -> bool {
+    pub(crate) fn start_now(&self) -> bool {
         {
             let mut progress = lock(&self.progress);
             *progress = Progress {
@@ -132,7 +132,7 @@ impl Scrubber {
     }
 
     /// Fills in the scrub status. `all` is the size of a pass in bytes.
-    pub fn fill_disk_state(&self, all: u64, disk: &mut DiskState) {
+    pub(crate) fn fill_disk_state(&self, all: u64, disk: &mut DiskState) {
         let progress = lock(&self.progress);
         let percent = u128::from(progress.read) * 100 / u128::from(all.max(1));
         disk.scrubbed_ns = progress.before_ns;

@@ -93,7 +93,7 @@ pub(crate) async fn serve(
                 let _ = stranger.during(reject(&context, stream, failure)).await;
                 return;
             }
-            let certificate = principal.filter(|peer| peer.part != role::DATANODE);
+            let certificate = principal.filter(|peer| peer.role != role::DATANODE);
             let (requests, arrived) = mpsc::channel(1);
             let intake = Intake {
                 io: context.io.clone(),

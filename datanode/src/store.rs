@@ -127,7 +127,7 @@ pub(crate) fn detached<T: Send + 'static>(
 
 impl Store {
     /// The errno for a write that timed out: the shortage that holds it up, which clients retry, or else EIO.
-    pub fn timeout_errno(&self) -> i32 {
+    pub(crate) fn timeout_errno(&self) -> i32 {
         self.shared
             .journal
             .stall
@@ -180,16 +180,16 @@ impl Store {
         lock(&self.unreadable).contains(&block)
     }
 
-    pub fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    pub async fn identity(&self) -> Identity {
+    pub(crate) async fn identity(&self) -> Identity {
         *self.identity.lock().await
     }
 
     /// The report from which NameNodes tell that the directory was replaced with an older copy.
-    pub fn journal_position(&self) -> ToNameNode {
+    pub(crate) fn journal_position(&self) -> ToNameNode {
         ToNameNode::JournalPosition {
             run: self.run,
             opened: self.opened_lsn,
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Persists the cluster and node IDs that a NameNode assigned. Fails if they conflict with the stored IDs.
-    pub async fn join(
+    pub(crate) async fn join(
         &self,
         cluster: ClusterId,
         node: NodeId,
@@ -236,7 +236,7 @@ impl Store {
     }
 
     /// Whether to accept a partition's command with this ballot. A new highest ballot is persisted first.
-    pub async fn accepts_ballot(&self, partition: u32, ballot: u64) -> Result<bool, Error> {
+    pub(crate) async fn accepts_ballot(&self, partition: u32, ballot: u64) -> Result<bool, Error> {
         let (io, names) = (&self.shared.io, &self.shared.names);
         let mut ballots = self.ballots.lock().await;
         let highest = match ballots.get(&partition) {
@@ -251,7 +251,7 @@ impl Store {
     }
 
     /// The highest ballot that [`Store::accepts_ballot`] has accepted from a partition.
-    pub async fn ballot(&self, partition: u32) -> u64 {
+    pub(crate) async fn ballot(&self, partition: u32) -> u64 {
         self.ballots
             .lock()
             .await
@@ -272,7 +272,7 @@ impl Store {
     }
 
     /// Opens a block for a new pipeline. Creates the replica if `existing` is `None`.
-    pub async fn open_block(
+    pub(crate) async fn open_block(
         &self,
         block: BlockId,
         generation: Generation,
@@ -381,7 +381,7 @@ impl Store {
     }
 
     /// Moves replicas to the trash, except those newer than the given generation. With 0, only a bad one is moved.
-    pub async fn delete(&self, blocks: &[(BlockId, Generation)]) -> Res<()> {
+    pub(crate) async fn delete(&self, blocks: &[(BlockId, Generation)]) -> Res<()> {
         let (mut gone, mut last) = (Vec::new(), None);
         let mut outcome = Ok(());
         for (place, turn) in self.stripes.iter().enumerate() {

@@ -43,7 +43,7 @@ impl Default for StripeCache {
 }
 
 impl StripeCache {
-    pub fn slot(&self, block: BlockId, now_ns: u64) -> Slot {
+    pub(crate) fn slot(&self, block: BlockId, now_ns: u64) -> Slot {
         let mut stripes = lock(&self.stripes);
         stripes.retain(|_, (at_ns, _)| now_ns < *at_ns + KEPT_NS);
         if stripes.len() >= MAX_STRIPES && !stripes.contains_key(&block) {
@@ -56,12 +56,12 @@ impl StripeCache {
             .clone()
     }
 
-    pub fn forget(&self, block: BlockId) {
+    pub(crate) fn forget(&self, block: BlockId) {
         lock(&self.stripes).remove(&block);
     }
 
     /// Resolves with the leader's next reply about a block.
-    pub fn expect_reply(&self, block: BlockId) -> oneshot::Receiver<Option<LocatedStripe>> {
+    pub(crate) fn expect_reply(&self, block: BlockId) -> oneshot::Receiver<Option<LocatedStripe>> {
         let (sender, receiver) = oneshot::channel();
         let mut requests = lock(&self.requests);
         requests.retain(|_, waiting| {
@@ -72,18 +72,18 @@ impl StripeCache {
         receiver
     }
 
-    pub fn receive_reply(&self, block: BlockId, located: &Option<LocatedStripe>) {
+    pub(crate) fn receive_reply(&self, block: BlockId, located: &Option<LocatedStripe>) {
         for sender in lock(&self.requests).remove(&block).unwrap_or_default() {
             // The reader may have given up.
             let _ = sender.send(located.clone());
         }
     }
 
-    pub fn note_failure(&self, node: NodeId, now_ns: u64) {
+    pub(crate) fn note_failure(&self, node: NodeId, now_ns: u64) {
         lock(&self.failed).insert(node, now_ns);
     }
 
-    pub fn has_failed(&self, node: NodeId, now_ns: u64) -> bool {
+    pub(crate) fn has_failed(&self, node: NodeId, now_ns: u64) -> bool {
         lock(&self.failed)
             .get(&node)
             .is_some_and(|at_ns| now_ns < at_ns + KEPT_NS)

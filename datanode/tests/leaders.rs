@@ -293,10 +293,10 @@ fn revoked_peer_is_disconnected_and_cannot_reconnect() {
     let world = World::new(34);
     world.run(async {
         let authority = Authority::found(&world.node("nn1")).unwrap();
-        let with_badge = |host: &str, part: &str, number| {
-            let (io, part) = (world.node(host), part.to_owned());
+        let with_badge = |host: &str, role: &str, number| {
+            let (io, role) = (world.node(host), role.to_owned());
             let own = authority
-                .credentials(&io, &Principal { part, number })
+                .credentials(&io, &Principal { role, number })
                 .unwrap();
             io.with_keys(Arc::new(Keys::new(&[own]).unwrap()))
         };
@@ -308,8 +308,8 @@ fn revoked_peer_is_disconnected_and_cannot_reconnect() {
         leader.report().await;
         let second = Duration::from_secs(1);
         // Of a DataNode's number the last bit is left out.
-        for (part, number, revoked) in [(role::MOUNT, 70, 70), (role::DATANODE, 91, 45)] {
-            let io = with_badge("user", part, number);
+        for (role, number, revoked) in [(role::MOUNT, 70, 70), (role::DATANODE, 91, 45)] {
+            let io = with_badge("user", role, number);
             let mut stream = io.connect("dn:9", role::DATANODE, second).await.unwrap();
             let answer = ask(&mut stream).await;
             assert_eq!(answer, Some(FromDataNode::Synced { failed: vec![] }));

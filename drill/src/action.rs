@@ -40,7 +40,7 @@ impl Action {
     }
 
     /// The action that undoes this one, if this one is a fault.
-    pub fn undo(self) -> Option<Action> {
+    pub(crate) fn undo(self) -> Option<Action> {
         match self {
             Action::Kill | Action::Stop => Some(Action::Start),
             Action::Pause => Some(Action::Resume),

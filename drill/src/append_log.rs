@@ -94,7 +94,7 @@ async fn read(client: &Client, ground: Ino) -> Result<Vec<u8>, Error> {
 
 /// One client's writer.
 #[derive(Default)]
-pub struct Appender {
+pub(crate) struct Appender {
     open: Option<FileWriter>,
     next: u64,
 }
@@ -104,7 +104,7 @@ impl Appender {
     ///
     /// # Errors
     /// Any client error. The record may or may not have been stored.
-    pub async fn append(
+    pub(crate) async fn append(
         &mut self,
         log: &Log,
         client: &Client,
@@ -137,7 +137,7 @@ impl Appender {
     }
 
     /// Closes the log.
-    pub async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         if let Some(writer) = self.open.take() {
             // All records are already synced.
             let _ = writer.close().await;

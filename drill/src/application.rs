@@ -70,7 +70,7 @@ pub(crate) struct ApplicationReport {
 }
 
 impl ApplicationReport {
-    pub fn has_passed(&self) -> bool {
+    pub(crate) fn has_passed(&self) -> bool {
         self.verify
             .iter()
             .chain([&self.run])
@@ -102,7 +102,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Starts the first execution below the drill's `work_dir`. `boomfs` has a command for each of the two mounts.
-    pub async fn start(
+    pub(crate) async fn start(
         application: Application,
         shared: Arc<Shared>,
         (boomfs, namenodes): ([Command; 2], Vec<String>),
@@ -140,7 +140,7 @@ impl Running {
     }
 
     /// Lets the current execution end, and then verifies.
-    pub async fn finish(mut self) -> Result<ApplicationReport> {
+    pub(crate) async fn finish(mut self) -> Result<ApplicationReport> {
         self.driver.faults_ended.get_or_init(Instant::now);
         loop {
             if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
@@ -163,7 +163,7 @@ impl Drop for Running {
 
 impl Driver {
     /// Further faults would tell nothing about the application.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
 

@@ -174,9 +174,9 @@ impl Cluster {
                 let place = plan.folder.join(format!("disk-{number}"));
                 cluster.disks.push(Disk::make(&place, files)?);
             }
-            let part = cluster.part("namenode", number, args)?;
-            let addr = part.addr.clone();
-            cluster.namenodes.push(part);
+            let node = cluster.new_node("namenode", number, args)?;
+            let addr = node.addr.clone();
+            cluster.namenodes.push(node);
             if number > 1 {
                 members::add(&plan.io()?, join, &addr)?;
             }
@@ -192,7 +192,7 @@ impl Cluster {
         if self.hosts.is_some() {
             args.push(format!("--host=datanode-{number}"));
         }
-        let node = self.part("datanode", number, args)?;
+        let node = self.new_node("datanode", number, args)?;
         self.datanodes.push(node);
         Ok(())
     }
@@ -220,10 +220,10 @@ impl Cluster {
     }
 
     /// Starts an HDFS gateway with token authentication.
-    pub fn add_gateway(&mut self) -> Result<()> {
+    pub(crate) fn add_gateway(&mut self) -> Result<()> {
         let mut args = vec!["--namenodes".to_owned(), self.addrs().join(",")];
         args.extend(self.hosts.is_some().then(|| "--hdfs-plaintext".to_owned()));
-        let gateway = self.part("gateway", self.gateways.len() + 1, args)?;
+        let gateway = self.new_node("gateway", self.gateways.len() + 1, args)?;
         self.gateways.push(gateway);
         Ok(())
     }
@@ -234,26 +234,26 @@ impl Cluster {
     }
 
     /// Kills a gateway.
-    pub fn kill_gateway(&mut self, at: usize) -> Result<()> {
+    pub(crate) fn kill_gateway(&mut self, at: usize) -> Result<()> {
         kill(&mut self.gateways, at)
     }
 
     /// Pauses (SIGSTOP) or resumes a gateway.
-    pub fn pause_gateway(&self, at: usize, pause: bool) -> Result<()> {
+    pub(crate) fn pause_gateway(&self, at: usize, pause: bool) -> Result<()> {
         self::pause(&self.gateways, at, pause)
     }
 
     /// Restarts a gateway on its previous address.
     pub fn start_gateway(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.gateways, at)?;
-        if let Some(part) = self.gateways.get_mut(at) {
-            part.process = Some(process);
+        if let Some(node) = self.gateways.get_mut(at) {
+            node.process = Some(process);
         }
         Ok(())
     }
 
     /// Starts a new node on a port that it keeps across restarts.
-    fn part(&mut self, kind: &str, number: usize, more: Vec<String>) -> Result<Node> {
+    fn new_node(&mut self, kind: &str, number: usize, more: Vec<String>) -> Result<Node> {
         let name = format!("{kind}-{number}");
         let (addr, port) = match &mut self.hosts {
             Some(hosts) => {
@@ -317,7 +317,7 @@ impl Cluster {
     }
 
     /// Starts a `boomfs` command in the background.
-    pub fn begin(&self, args: &[&str]) -> Result<Running> {
+    pub(crate) fn begin(&self, args: &[&str]) -> Result<Running> {
         let what = args.join(" ");
         let process = Process::start(&what, self.plan.command().args(args))?;
         Ok(Running { what, process })
@@ -376,7 +376,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster was not started in namespaces.
-    pub fn cut_namenode(&self, at: usize, cut: bool) -> Result<()> {
+    pub(crate) fn cut_namenode(&self, at: usize, cut: bool) -> Result<()> {
         let hosts = self
             .hosts
             .as_ref()
@@ -388,7 +388,7 @@ impl Cluster {
     }
 
     /// Whether NameNodes can be partitioned.
-    pub fn has_namespaces(&self) -> bool {
+    pub(crate) fn has_namespaces(&self) -> bool {
         self.hosts.is_some()
     }
 
@@ -396,7 +396,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The NameNode has no tmpfs, or the I/O fails.
-    pub fn fill_namenode(&self, at: usize, fill: bool) -> Result<()> {
+    pub(crate) fn fill_namenode(&self, at: usize, fill: bool) -> Result<()> {
         let disk = self.disks.get(at);
         let disk =
             disk.context("cannot fill a NameNode's disk: the cluster was started without --disks")?;
@@ -404,7 +404,7 @@ impl Cluster {
     }
 
     /// Whether disks of NameNodes can be filled.
-    pub fn has_disks(&self) -> bool {
+    pub(crate) fn has_disks(&self) -> bool {
         !self.disks.is_empty()
     }
 
@@ -412,9 +412,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The node is not running or does not exit cleanly.
-    pub fn stop_namenode(&mut self, at: usize) -> Result<()> {
-        let part = self.namenodes.get_mut(at).context("no such NameNode")?;
-        let mut process = part
+    pub(crate) fn stop_namenode(&mut self, at: usize) -> Result<()> {
+        let node = self.namenodes.get_mut(at).context("no such NameNode")?;
+        let mut process = node
             .process
             .take()
             .context("cannot stop a NameNode that is not running")?;
@@ -424,8 +424,8 @@ impl Cluster {
     /// Restarts a NameNode with its previous data directory and address.
     pub fn start_namenode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.namenodes, at)?;
-        if let Some(part) = self.namenodes.get_mut(at) {
-            part.process = Some(process);
+        if let Some(node) = self.namenodes.get_mut(at) {
+            node.process = Some(process);
         }
         Ok(())
     }
@@ -454,8 +454,8 @@ impl Cluster {
             starts.into_iter().map(join).collect()
         });
         for (at, process) in ended.into_iter().zip(started) {
-            if let Some(part) = self.namenodes.get_mut(at) {
-                part.process = Some(process?);
+            if let Some(node) = self.namenodes.get_mut(at) {
+                node.process = Some(process?);
             }
         }
         Ok(())
@@ -472,7 +472,7 @@ impl Cluster {
     }
 
     /// Restarts a killed NameNode with an empty data directory, without making it a member.
-    pub fn renew_namenode(&mut self, at: usize) -> Result<()> {
+    pub(crate) fn renew_namenode(&mut self, at: usize) -> Result<()> {
         let folder = self.data("namenode", at);
         std::fs::remove_dir_all(&folder)
             .with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -481,11 +481,11 @@ impl Cluster {
             others.remove(at);
         }
         let others = others.join(",");
-        if let Some(part) = self.namenodes.get_mut(at) {
-            let joins = part.args.iter().position(|a| a == "--join");
-            match joins.and_then(|at| part.args.get_mut(at + 1)) {
+        if let Some(node) = self.namenodes.get_mut(at) {
+            let joins = node.args.iter().position(|a| a == "--join");
+            match joins.and_then(|at| node.args.get_mut(at + 1)) {
                 Some(join) => join.clone_from(&others),
-                None => part.args.extend(["--join".to_owned(), others]),
+                None => node.args.extend(["--join".to_owned(), others]),
             }
         }
         self.start_namenode(at)
@@ -501,8 +501,8 @@ impl Cluster {
     /// Restarts a DataNode with its previous data directory and address.
     pub fn start_datanode(&mut self, at: usize) -> Result<()> {
         let process = self.relaunch(&self.datanodes, at)?;
-        if let Some(part) = self.datanodes.get_mut(at) {
-            part.process = Some(process);
+        if let Some(node) = self.datanodes.get_mut(at) {
+            node.process = Some(process);
         }
         Ok(())
     }
@@ -538,29 +538,29 @@ impl Cluster {
             .with_context(|| format!("no leader was elected within {NODE_TIMEOUT:?}"))
     }
 
-    fn relaunch(&self, parts: &[Node], at: usize) -> Result<Process> {
-        let part = parts.get(at).context("no such node")?;
+    fn relaunch(&self, nodes: &[Node], at: usize) -> Result<Process> {
+        let node = nodes.get(at).context("no such node")?;
         // The previous process may take a moment to release its resources.
-        eventually(NODE_TIMEOUT, &format!("restarting {}", part.name), || {
-            let mut process = self.launch(&part.binary, part)?;
+        eventually(NODE_TIMEOUT, &format!("restarting {}", node.name), || {
+            let mut process = self.launch(&node.binary, node)?;
             process.ready(NODE_TIMEOUT)?;
             Ok(process)
         })
     }
 }
 
-fn pause(parts: &[Node], at: usize, pause: bool) -> Result<()> {
-    let part = parts.get(at).context("no such node")?;
-    let process = part
+fn pause(nodes: &[Node], at: usize, pause: bool) -> Result<()> {
+    let node = nodes.get(at).context("no such node")?;
+    let process = node
         .process
         .as_ref()
         .context("cannot signal a node that is not running")?;
     process.signal(if pause { Signal::STOP } else { Signal::CONT })
 }
 
-fn kill(parts: &mut [Node], at: usize) -> Result<()> {
-    let part = parts.get_mut(at).context("no such node")?;
-    let mut process = part
+fn kill(nodes: &mut [Node], at: usize) -> Result<()> {
+    let node = nodes.get_mut(at).context("no such node")?;
+    let mut process = node
         .process
         .take()
         .context("cannot kill a node that is not running")?;

@@ -45,7 +45,7 @@ pub struct State {
 
 impl Comparison {
     /// Whether all NameNodes have the same state.
-    pub fn is_equal(&self) -> bool {
+    fn is_equal(&self) -> bool {
         let digests = self.namenodes.iter().map(|state| &state.digest);
         digests.collect::<BTreeSet<_>>().len() == 1
     }

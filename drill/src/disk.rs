@@ -21,7 +21,7 @@ const IMAGE_BYTES: u64 = 16 << 30;
 
 /// A filesystem, unmounted on drop.
 #[derive(Debug)]
-pub struct Disk {
+pub(crate) struct Disk {
     place: PathBuf,
 }
 
@@ -30,7 +30,7 @@ impl Disk {
     ///
     /// # Errors
     /// The caller is not root, or the mount fails.
-    pub fn make(place: &Path, files: u64) -> Result<Disk> {
+    pub(crate) fn make(place: &Path, files: u64) -> Result<Disk> {
         ensure!(
             rustix::process::geteuid().is_root(),
             "disk-full faults mount a tmpfs for each NameNode; run the drill as root"
@@ -54,7 +54,7 @@ impl Disk {
     ///
     /// # Errors
     /// The image cannot be created or mounted.
-    pub fn make_ext4(place: &Path) -> Result<Disk> {
+    pub(crate) fn make_ext4(place: &Path) -> Result<Disk> {
         let image = place.with_extension("img");
         fs::create_dir_all(place)
             .and_then(|()| File::create_new(&image)?.set_len(IMAGE_BYTES))
@@ -76,7 +76,7 @@ impl Disk {
     }
 
     /// The mount point.
-    pub fn place(&self) -> &Path {
+    pub(crate) fn place(&self) -> &Path {
         &self.place
     }
 
@@ -88,7 +88,7 @@ impl Disk {
     ///
     /// # Errors
     /// A write fails with an error other than ENOSPC.
-    pub fn fill(&self) -> Result<()> {
+    pub(crate) fn fill(&self) -> Result<()> {
         let path = self.filler();
         let what = || format!("cannot fill {}", path.display());
         let mut file = File::options()
@@ -113,7 +113,7 @@ impl Disk {
     ///
     /// # Errors
     /// The file cannot be removed.
-    pub fn free(&self) -> Result<()> {
+    pub(crate) fn free(&self) -> Result<()> {
         let path = self.filler();
         fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))
     }

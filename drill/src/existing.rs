@@ -146,12 +146,12 @@ impl ExistingCluster {
     }
 
     /// Whether every NameNode defines this command.
-    pub fn can(&self, action: Action) -> bool {
+    pub(crate) fn can(&self, action: Action) -> bool {
         self.namenodes.iter().all(|n| n.command(action).is_some())
     }
 
     /// Whether there are DataNodes and each defines this command.
-    pub fn can_datanodes(&self, action: Action) -> bool {
+    pub(crate) fn can_datanodes(&self, action: Action) -> bool {
         let mut all = self.datanodes.iter();
         !self.datanodes.is_empty() && all.all(|n| n.command(action).is_some())
     }
@@ -199,7 +199,7 @@ impl ExistingCluster {
     }
 
     /// Undoes all active faults and returns any errors.
-    pub fn mend(&mut self) -> Vec<anyhow::Error> {
+    pub(crate) fn mend(&mut self) -> Vec<anyhow::Error> {
         let open: Vec<(NodeIndex, Action)> = self.open.iter().map(|(p, d)| (*p, *d)).collect();
         open.into_iter()
             .filter_map(|(part, action)| self.act(part, action).err())

@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The name of the host on which the calling process runs.
-pub const DRIVER: &str = "driver";
+pub(crate) const DRIVER: &str = "driver";
 /// A MAC address that no host has.
 const NOWHERE: &str = "02:00:00:00:02:00";
 
@@ -93,7 +93,7 @@ impl Hosts {
     ///
     /// # Errors
     /// The filesystem cannot be made or mounted.
-    pub fn add_disk(&mut self, name: &str, place: &Path) -> Result<()> {
+    pub(crate) fn add_disk(&mut self, name: &str, place: &Path) -> Result<()> {
         self.disks.insert(name.to_owned(), Disk::make_ext4(place)?);
         Ok(())
     }

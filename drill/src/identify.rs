@@ -8,7 +8,7 @@ use std::time::Duration;
 const IDENTIFY: Duration = Duration::from_millis(500);
 
 /// A NameNode's identity; `None` if it does not respond.
-pub async fn identity(io: &Io, addr: &str) -> Option<Identity> {
+pub(crate) async fn identity(io: &Io, addr: &str) -> Option<Identity> {
     let config = Config {
         deadline: IDENTIFY,
         stale: true,
@@ -21,7 +21,11 @@ pub async fn identity(io: &Io, addr: &str) -> Option<Identity> {
 }
 
 /// The index of the leader. Skips the NameNodes for which `runs` is false.
-pub async fn leader(io: &Io, addrs: &[String], runs: impl Fn(usize) -> bool) -> Option<usize> {
+pub(crate) async fn leader(
+    io: &Io,
+    addrs: &[String],
+    runs: impl Fn(usize) -> bool,
+) -> Option<usize> {
     for (at, addr) in addrs.iter().enumerate() {
         if runs(at) && identity(io, addr).await.is_some_and(|i| i.leads) {
             return Some(at);

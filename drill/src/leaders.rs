@@ -15,7 +15,7 @@ const FETCH: Duration = Duration::from_millis(500);
 const LAST_FETCH: Duration = Duration::from_secs(10);
 
 /// Probes the NameNodes until the workload stops. Asks only the last leader for as long as that one leads.
-pub async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<Step>) {
+pub(crate) async fn watch(shared: Arc<Shared>, addrs: Vec<String>) -> (Vec<Term>, Vec<Step>) {
     let start_ns = shared.io.now_ns() - shared.now().cast_signed();
     let (mut steps, mut explained) = (Vec::new(), 0);
     let fetch = async |term: Option<&Term>, deadline| {

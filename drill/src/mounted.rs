@@ -65,7 +65,7 @@ impl Mount {
     }
 
     /// Kills the mount process, which fails any blocked system calls.
-    pub fn give_up(&self) {
+    pub(crate) fn give_up(&self) {
         // The process may have exited already.
         let _ = self.process.signal(Signal::KILL);
         self.detach();

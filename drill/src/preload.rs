@@ -14,7 +14,7 @@ const AT_ONCE: u64 = 64;
 /// Entries per readdir request.
 const PAGE: u32 = 500;
 
-pub struct PreloadedFiles {
+pub(crate) struct PreloadedFiles {
     files: u64,
     directories: Vec<Ino>,
 }
@@ -24,7 +24,7 @@ impl PreloadedFiles {
     ///
     /// # Errors
     /// A file cannot be created.
-    pub async fn make(
+    pub(crate) async fn make(
         io: Io,
         namenodes: Vec<String>,
         work_dir: Ino,
@@ -72,7 +72,7 @@ impl PreloadedFiles {
     ///
     /// # Errors
     /// A directory cannot be listed.
-    pub async fn losses(&self, io: Io, namenodes: Vec<String>) -> Result<Vec<Loss>> {
+    pub(crate) async fn losses(&self, io: Io, namenodes: Vec<String>) -> Result<Vec<Loss>> {
         let mut losses = Vec::new();
         if self.files == 0 {
             return Ok(losses);

@@ -82,7 +82,6 @@ impl Process {
     ///
     /// # Errors
     /// The wrapper has neither forked nor exited within a minute.
-    #[doc(hidden)]
     pub fn follow_fork(&mut self) -> Result<()> {
         let children = format!("/proc/{0}/task/{0}/children", self.pid);
         self.pid = eventually(

@@ -161,7 +161,7 @@ fn ms(ns: u64) -> f64 {
 }
 
 /// For each leader fault: its start and the time to the next acknowledged write, in ns.
-pub fn failovers(history: &[Operation<Op, Answer>], faults: &[Fault]) -> Vec<(u64, Option<u64>)> {
+fn failovers(history: &[Operation<Op, Answer>], faults: &[Fault]) -> Vec<(u64, Option<u64>)> {
     let mut acked: Vec<u64> = history
         .iter()
         .filter(|o| o.op.writes())

@@ -204,7 +204,7 @@ impl Scenario {
     }
 
     /// Whether the fault affects a DataNode.
-    pub fn hits_datanode(self) -> bool {
+    pub(crate) fn hits_datanode(self) -> bool {
         matches!(
             self,
             Scenario::KillDatanode
@@ -229,7 +229,7 @@ impl Scenario {
     }
 
     /// The actions that the scenario performs on nodes.
-    pub fn deeds(self) -> &'static [Action] {
+    pub(crate) fn deeds(self) -> &'static [Action] {
         match self {
             Scenario::KillLeader
             | Scenario::KillFollower
@@ -269,7 +269,7 @@ impl Scenario {
     }
 
     /// Whether the scenario needs HDFS gateways and their clients.
-    pub fn needs_gateways(self) -> bool {
+    pub(crate) fn needs_gateways(self) -> bool {
         matches!(self, Scenario::KillGateway | Scenario::PauseGateway)
     }
 

@@ -83,7 +83,7 @@ impl Target {
     ///
     /// # Errors
     /// Names the unmet requirement.
-    pub fn can(&self, scenario: Scenario) -> Result<()> {
+    pub(crate) fn can(&self, scenario: Scenario) -> Result<()> {
         let namenodes = self.namenodes();
         if scenario.needs_testbed() {
             let can_hang = self.testbed()?.disk("namenode-1").is_some();
@@ -170,7 +170,7 @@ impl Target {
     }
 
     /// Scenarios that `random` draws from.
-    pub fn possible(&self) -> Vec<Scenario> {
+    pub(crate) fn possible(&self) -> Vec<Scenario> {
         let possible = |s: &Scenario| match s {
             Scenario::KillMount | Scenario::Random | Scenario::Calm => false,
             // Losing the only DataNode would stop all reads and writes.
@@ -181,7 +181,7 @@ impl Target {
     }
 
     /// Undoes the active faults on an existing cluster and returns any errors.
-    pub fn mend(&mut self) -> Vec<anyhow::Error> {
+    pub(crate) fn mend(&mut self) -> Vec<anyhow::Error> {
         match self {
             Target::Own(_) => Vec::new(),
             Target::Given(given) => given.mend(),
@@ -233,7 +233,7 @@ impl Target {
     ///
     /// # Errors
     /// The node fails to start, or the drill did not start the cluster.
-    pub fn renew_namenode(&mut self, at: usize) -> Result<()> {
+    pub(crate) fn renew_namenode(&mut self, at: usize) -> Result<()> {
         match self {
             Target::Own(cluster) => cluster.renew_namenode(at),
             Target::Given(_) => bail!("{NOT_OURS}"),
@@ -244,7 +244,7 @@ impl Target {
     ///
     /// # Errors
     /// The process cannot be spawned, or the drill did not start the cluster.
-    pub fn begin(&self, args: &[&str]) -> Result<Running> {
+    pub(crate) fn begin(&self, args: &[&str]) -> Result<Running> {
         let Target::Own(cluster) = self else {
             bail!("{NOT_OURS}")
         };

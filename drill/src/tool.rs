@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use std::process::Command;
 
 /// Runs a command to its end and returns its stdout.
-pub fn run(command: &mut Command) -> Result<String> {
+pub(crate) fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| {
         format!("cannot run {program}; install iproute2, iptables, util-linux and e2fsprogs")
@@ -19,7 +19,7 @@ pub fn run(command: &mut Command) -> Result<String> {
 }
 
 /// Refuses a scenario that runs the administrative commands of `boomfs`, unless they would be allowed.
-pub fn require_root() -> Result<()> {
+pub(crate) fn require_root() -> Result<()> {
     ensure!(
         rustix::process::geteuid().is_root(),
         "this scenario runs administrative commands; run it as root"

@@ -8,12 +8,12 @@ use boomfs_io::Io;
 const PAGE: u32 = 500;
 
 /// A uniquely named directory under the root.
-pub struct WorkDir {
+pub(crate) struct WorkDir {
     pub name: String,
     pub ino: Ino,
 }
 
-pub fn entry_at(base: Ino, name: &[u8]) -> At {
+pub(crate) fn entry_at(base: Ino, name: &[u8]) -> At {
     At {
         base,
         path: vec![name.to_vec()],
@@ -22,7 +22,7 @@ pub fn entry_at(base: Ino, name: &[u8]) -> At {
 
 impl WorkDir {
     /// Creates the directory.
-    pub async fn make(io: Io, namenodes: Vec<String>) -> Result<WorkDir> {
+    pub(crate) async fn make(io: Io, namenodes: Vec<String>) -> Result<WorkDir> {
         let name = format!("boomfs-drill.{:016x}", io.random_u64());
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
         let place = entry_at(Ino::ROOT, name.as_bytes());
@@ -33,7 +33,7 @@ impl WorkDir {
     }
 
     /// Gives the directory to the user of this process, as whom its mounts act.
-    pub async fn take_ownership(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
+    pub(crate) async fn take_ownership(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
         let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
         if uid.is_root() {
             return Ok(());
@@ -56,7 +56,7 @@ impl WorkDir {
     ///
     /// # Errors
     /// An entry cannot be removed.
-    pub async fn remove(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
+    pub(crate) async fn remove(&self, io: Io, namenodes: Vec<String>) -> Result<()> {
         let client = Client::connect(io, Config::new(namenodes, "drill")).await?;
         let removed = self.empty(&client).await;
         client.close().await?;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Timeout for one client operation. It exceeds the recovery timeout.
-pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Clients switch to new directories at this interval, which keeps each history short enough to check.
 const EPOCH: Duration = Duration::from_secs(5);
 const DIRECTORIES: u64 = 4;
@@ -85,7 +85,7 @@ struct Worker {
     written: Vec<(Ino, u64, usize)>,
     appender: Appender,
     /// Whether the client uses directory delegations, as a mount does.
-    borrows: bool,
+    delegates: bool,
 }
 
 /// A client's mix of operations.
@@ -112,11 +112,11 @@ pub async fn work(
         ..Config::new(namenodes, format!("drill {number}"))
     };
     let client = Client::connect(shared.io.clone(), config).await?;
-    let borrows = number.is_multiple_of(2);
-    if borrows {
-        client.borrow_directories();
+    let delegates = number.is_multiple_of(2);
+    if delegates {
+        client.delegate_new();
     }
-    let mut worker = Worker::new(shared.clone(), client, number, borrows);
+    let mut worker = Worker::new(shared.clone(), client, number, delegates);
     let mut turn = 0_u64;
     while !shared.stop.load(Ordering::Relaxed) {
         worker.operation(mix).await;
@@ -158,7 +158,7 @@ pub fn pattern(seed: u64, len: usize) -> Bytes {
 }
 
 impl Worker {
-    fn new(shared: Arc<Shared>, client: Client, number: u64, borrows: bool) -> Worker {
+    fn new(shared: Arc<Shared>, client: Client, number: u64, delegates: bool) -> Worker {
         Worker {
             shared,
             client,
@@ -167,7 +167,7 @@ impl Worker {
             known: BTreeMap::new(),
             written: Vec::new(),
             appender: Appender::default(),
-            borrows,
+            delegates,
         }
     }
 
@@ -181,7 +181,7 @@ impl Worker {
     /// Addresses a name by parent inode when using delegations, as a mount does, and by path otherwise.
     fn within(&self, directory: &str, name: &str) -> At {
         match self.known.get(directory) {
-            Some(ino) if self.borrows => At {
+            Some(ino) if self.delegates => At {
                 base: *ino,
                 path: vec![name.as_bytes().to_vec()],
             },

@@ -86,7 +86,7 @@ pub(crate) fn mknod_kind(kind: FileType) -> Option<Kind> {
 }
 
 /// Converts signed nanoseconds since the epoch.
-pub(crate) fn system_time(ns: i64) -> SystemTime {
+fn system_time(ns: i64) -> SystemTime {
     let distance = Duration::from_nanos(ns.unsigned_abs());
     let time = if ns >= 0 {
         UNIX_EPOCH.checked_add(distance)

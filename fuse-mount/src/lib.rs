@@ -11,6 +11,7 @@
 //! references, open handles, cached names, file versions and clean pages, and briefly keeps directory pages.
 //!
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
+#![doc(hidden)]
 
 mod abi;
 mod acl;
@@ -70,7 +71,6 @@ mod unreleased;
 mod upkeep;
 mod watchdog;
 
-#[doc(hidden)]
 pub use self::{
     acl::{decode as decode_acl, encode as encode_acl},
     connection::{Connection, Terms},

@@ -387,7 +387,7 @@ fn handler(
     let synchronous = MountFlags::SYNCHRONOUS | MountFlags::DIRSYNC;
     let is_synchronous = flags.apply(mount_flags(options)).intersects(synchronous);
     if !is_synchronous {
-        client.borrow_directories();
+        client.delegate_new();
     }
     if flags.delegates_all && (is_synchronous || !client.delegate_all()) {
         tracing::warn!(

@@ -22,13 +22,13 @@ pub trait LocalAccounts: Send + Sync {
 }
 
 /// How a client authenticated.
-pub enum Identity {
+pub(crate) enum Identity {
     Claimed(String),
     Credential(u64),
 }
 
 /// What a client says about itself.
-pub struct Login {
+pub(crate) struct Login {
     pub identity: Identity,
     /// The user for which it acts as a proxy.
     pub acts_for: Option<String>,
@@ -38,7 +38,7 @@ pub struct Login {
 
 /// The user as which a call runs.
 #[derive(Clone)]
-pub struct User {
+pub(crate) struct User {
     /// A superuser's identity passes all checks of file permissions.
     pub account: Arc<Account>,
     pub is_superuser: bool,
@@ -49,7 +49,7 @@ pub struct User {
 /// An account with its IDs, and the name, credential and address of the proxy user.
 type LoginKey = (String, Vec<u32>, Option<(String, u64, String)>);
 
-pub struct Accounts {
+pub(crate) struct Accounts {
     io: Io,
     client: Client,
     local: Option<Arc<dyn LocalAccounts>>,
@@ -60,7 +60,7 @@ pub struct Accounts {
     logins: Cache<LoginKey, bool>,
 }
 
-pub fn foreign_token() -> Exception {
+pub(crate) fn foreign_token() -> Exception {
     Exception::new(
         class::INVALID_TOKEN,
         "the token was not issued by this boomfs cluster",
@@ -72,7 +72,7 @@ fn unknown(kind: &str, name: &str) -> String {
 }
 
 impl Accounts {
-    pub fn new(io: Io, client: Client, local: Option<Arc<dyn LocalAccounts>>) -> Accounts {
+    pub(crate) fn new(io: Io, client: Client, local: Option<Arc<dyn LocalAccounts>>) -> Accounts {
         Accounts {
             io,
             client,
@@ -110,7 +110,7 @@ impl Accounts {
     }
 
     /// Looked up for every call, so that a revocation or a change of groups reaches open connections.
-    pub async fn user(&self, login: &Login) -> Result<User> {
+    pub(crate) async fn user(&self, login: &Login) -> Result<User> {
         let credential = match login.identity {
             Identity::Credential(id) => Some(self.credential(id).await?),
             Identity::Claimed(_) => None,
@@ -174,7 +174,7 @@ impl Accounts {
     }
 
     /// The ID of a delegation token that has the right password and is still valid.
-    pub async fn verify(&self, token: &Token) -> Result<u64> {
+    pub(crate) async fn verify(&self, token: &Token) -> Result<u64> {
         let id = tokens::credential_id(&token.identifier).ok_or_else(foreign_token)?;
         match tokens::has_password(token, &*self.credential(id).await?) {
             true => Ok(id),
@@ -183,7 +183,7 @@ impl Accounts {
     }
 
     /// Makes the end of a credential take effect in this gateway at once.
-    pub fn forget_credential(&self, id: u64) {
+    pub(crate) fn forget_credential(&self, id: u64) {
         self.credentials.forget(&id);
     }
 
@@ -193,7 +193,7 @@ impl Accounts {
     }
 
     /// A credential that is neither expired nor revoked.
-    pub async fn credential(&self, id: u64) -> Result<Arc<Credential>> {
+    pub(crate) async fn credential(&self, id: u64) -> Result<Arc<Credential>> {
         let load = || async {
             match self
                 .client
@@ -213,25 +213,25 @@ impl Accounts {
     }
 
     /// The name of a UID, or the number if it has none.
-    pub async fn user_name(&self, uid: u32) -> Result<String> {
+    pub(crate) async fn user_name(&self, uid: u32) -> Result<String> {
         let found = self.find_user(NameOrId::Id(uid)).await?;
         Ok(found.map_or_else(|| uid.to_string(), |user| user.name.clone()))
     }
 
     /// The name of a GID, or the number if it has none.
-    pub async fn group_name(&self, gid: u32) -> Result<String> {
+    pub(crate) async fn group_name(&self, gid: u32) -> Result<String> {
         let found = self.find_group(NameOrId::Id(gid)).await?;
         Ok(found.map_or_else(|| gid.to_string(), |(name, _)| name))
     }
 
     /// The inverse of [`Accounts::user_name`].
-    pub async fn uid(&self, name: &str) -> Result<u32> {
+    pub(crate) async fn uid(&self, name: &str) -> Result<u32> {
         let found = self.find_user(NameOrId::Name(name.to_owned())).await?;
         known_or_numeric("user", name, found.map(|user| user.identity.uid))
     }
 
     /// The inverse of [`Accounts::group_name`].
-    pub async fn gid(&self, name: &str) -> Result<u32> {
+    pub(crate) async fn gid(&self, name: &str) -> Result<u32> {
         let found = self.find_group(NameOrId::Name(name.to_owned())).await?;
         known_or_numeric("group", name, found.map(|(_, gid)| gid))
     }

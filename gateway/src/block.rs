@@ -17,7 +17,7 @@ use boomfs_client::Ino;
 use std::ops::Range;
 
 impl Block {
-    pub fn new(ino: Ino, range: Range<u64>, generation: u64) -> Block {
+    pub(crate) fn new(ino: Ino, range: Range<u64>, generation: u64) -> Block {
         Block {
             pool: pool(ino),
             id: range.start,
@@ -26,7 +26,7 @@ impl Block {
         }
     }
 
-    pub fn for_reader(version: Version, range: Range<u64>) -> Block {
+    pub(crate) fn for_reader(version: Version, range: Range<u64>) -> Block {
         let mut block = Block::new(version.ino, range, version.contents);
         if version.rewrites > 0 {
             block.pool += &format!("-{}", version.rewrites);
@@ -35,7 +35,7 @@ impl Block {
     }
 
     /// `None` if no gateway issued this block.
-    pub fn version(&self) -> Option<Version> {
+    pub(crate) fn version(&self) -> Option<Version> {
         let numbers = self.pool.strip_prefix(POOL)?;
         let (ino, rewrites) = numbers.split_once('-').unwrap_or((numbers, "0"));
         Some(Version {
@@ -46,11 +46,11 @@ impl Block {
     }
 
     /// The offset in the file after the block's last byte.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.id.saturating_add(self.length)
     }
 
-    pub fn located(self, nodes: Vec<Datanode>, token: Token) -> LocatedBlock {
+    pub(crate) fn located(self, nodes: Vec<Datanode>, token: Token) -> LocatedBlock {
         LocatedBlock {
             offset: self.id,
             block: self,

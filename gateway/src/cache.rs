@@ -10,7 +10,7 @@ use std::time::Duration;
 const ENTRIES: usize = 65_536;
 
 /// The results of lookups, including negative ones. Errors are not kept.
-pub struct Cache<K, V> {
+pub(crate) struct Cache<K, V> {
     age_ns: u64,
     /// Each value with its expiry.
     entries: Mutex<BTreeMap<K, (u64, V)>>,
@@ -18,7 +18,7 @@ pub struct Cache<K, V> {
 
 impl<K: Ord, V: Clone> Cache<K, V> {
     /// A change takes up to `age` to be seen.
-    pub fn new(age: Duration) -> Self {
+    pub(crate) fn new(age: Duration) -> Self {
         Cache {
             age_ns: age.as_nanos() as u64,
             entries: Mutex::default(),
@@ -30,7 +30,7 @@ impl<K: Ord, V: Clone> Cache<K, V> {
     }
 
     /// The future of `load` is large, so it is made only for a miss.
-    pub async fn get<F: Future<Output = Result<V>>>(
+    pub(crate) async fn get<F: Future<Output = Result<V>>>(
         &self,
         io: &Io,
         key: K,
@@ -53,11 +53,11 @@ impl<K: Ord, V: Clone> Cache<K, V> {
         Ok(value)
     }
 
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.entries().clear();
     }
 
-    pub fn forget(&self, key: &K) {
+    pub(crate) fn forget(&self, key: &K) {
         self.entries().remove(key);
     }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The MD5 of the CRCs of a block's chunks, or with `is_composite` the CRC of all its data.
-pub async fn of_block(
+pub(crate) async fn of_block(
     context: &Arc<Context>,
     version: Version,
     range: Range<u64>,
@@ -35,7 +35,7 @@ pub async fn of_block(
 }
 
 /// The name of the algorithm, and the checksum as Java serializes it.
-pub async fn of_file(
+pub(crate) async fn of_file(
     context: &Arc<Context>,
     attr: &Attr,
     version: Version,

@@ -16,12 +16,12 @@ use std::time::Duration;
 use tokio::sync::{RwLock, Semaphore};
 
 /// The time for a new connection to authenticate. It includes a failover of the NameNodes.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long entering or leaving safe mode takes to reach all gateways.
-pub const SAFE_MODE_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const SAFE_MODE_DELAY: Duration = Duration::from_secs(1);
 
-pub struct Context {
+pub(crate) struct Context {
     pub io: Io,
     pub own: GatewayInfo,
     /// Runs commands and writes data.
@@ -53,17 +53,17 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn topology(&self) -> Arc<Topology> {
+    pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub fn set_topology(&self, topology: Topology) {
+    pub(crate) fn set_topology(&self, topology: Topology) {
         self.reader
             .set_local_nodes(topology.nodes_on(&self.own.host));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(topology);
     }
 
-    pub async fn is_read_only(&self) -> Result<bool> {
+    pub(crate) async fn is_read_only(&self) -> Result<bool> {
         let load = || async {
             match self
                 .reader
@@ -78,12 +78,12 @@ impl Context {
     }
 
     /// Completes when the gateway begins to shut down.
-    pub async fn stopping(&self) {
+    pub(crate) async fn stopping(&self) {
         let _ = self.is_stopping.subscribe().wait_for(|is| *is).await;
     }
 
     /// Records a call that has just ended.
-    pub fn count_call<T>(&self, method: &str, started_ns: u64, result: &Result<T>) {
+    pub(crate) fn count_call<T>(&self, method: &str, started_ns: u64, result: &Result<T>) {
         let error = result.as_ref().err();
         if let Some(error) = error {
             tracing::debug!(method, "HDFS call failed: {error}");
@@ -97,7 +97,7 @@ impl Context {
         );
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.io.now_ns().unsigned_abs() / 1_000_000
     }
 }

@@ -1,6 +1,6 @@
 //! DataTransfer connections, which read, write and checksum virtual blocks ([`crate::block`]).
 
-pub mod packet;
+pub(crate) mod packet;
 mod read;
 mod write;
 
@@ -63,7 +63,7 @@ enum Request {
     Answered(Response),
 }
 
-pub async fn serve(
+pub(crate) async fn serve(
     context: &Arc<Context>,
     input: BufReader<ReadHalf>,
     output: WriteHalf,

@@ -3,37 +3,41 @@
 use boomfs_client::{Error, errno};
 
 /// The names of the Java classes.
-pub mod class {
-    pub const ACCESS: &str = "org.apache.hadoop.security.AccessControlException";
-    pub const ACL: &str = "org.apache.hadoop.hdfs.protocol.AclException";
-    pub const BEING_CREATED: &str = "org.apache.hadoop.hdfs.protocol.AlreadyBeingCreatedException";
-    pub const EXISTS: &str = "org.apache.hadoop.fs.FileAlreadyExistsException";
-    pub const FILE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException";
-    pub const ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
-    pub const ILLEGAL_PARAMETER: &str = "java.lang.IllegalArgumentException";
-    pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
-    pub const INVALID_TOKEN: &str = "org.apache.hadoop.security.token.SecretManager$InvalidToken";
-    pub const IO: &str = "java.io.IOException";
-    pub const LEASE_EXPIRED: &str = "org.apache.hadoop.hdfs.server.namenode.LeaseExpiredException";
-    pub const NAME_TOO_LONG: &str =
+pub(crate) mod class {
+    pub(crate) const ACCESS: &str = "org.apache.hadoop.security.AccessControlException";
+    pub(crate) const ACL: &str = "org.apache.hadoop.hdfs.protocol.AclException";
+    pub(crate) const BEING_CREATED: &str =
+        "org.apache.hadoop.hdfs.protocol.AlreadyBeingCreatedException";
+    pub(crate) const EXISTS: &str = "org.apache.hadoop.fs.FileAlreadyExistsException";
+    pub(crate) const FILE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException";
+    pub(crate) const ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
+    pub(crate) const ILLEGAL_PARAMETER: &str = "java.lang.IllegalArgumentException";
+    pub(crate) const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
+    pub(crate) const INVALID_TOKEN: &str =
+        "org.apache.hadoop.security.token.SecretManager$InvalidToken";
+    pub(crate) const IO: &str = "java.io.IOException";
+    pub(crate) const LEASE_EXPIRED: &str =
+        "org.apache.hadoop.hdfs.server.namenode.LeaseExpiredException";
+    pub(crate) const NAME_TOO_LONG: &str =
         "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException";
-    pub const NOT_A_DIRECTORY: &str = "org.apache.hadoop.fs.PathIsNotDirectoryException";
-    pub const NOT_EMPTY: &str = "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException";
-    pub const NOT_FOUND: &str = "java.io.FileNotFoundException";
-    pub const NO_SUCH_METHOD: &str = "org.apache.hadoop.ipc.RpcNoSuchMethodException";
-    pub const NO_SUCH_PROTOCOL: &str = "org.apache.hadoop.ipc.RpcNoSuchProtocolException";
-    pub const PARENT_NOT_DIRECTORY: &str = "org.apache.hadoop.fs.ParentNotDirectoryException";
-    pub const RPC_SERVER: &str = "org.apache.hadoop.ipc.RpcServerException";
-    pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
-    pub const SASL: &str = "javax.security.sasl.SaslException";
-    pub const SECURITY: &str = "java.lang.SecurityException";
-    pub const SNAPSHOT: &str = "org.apache.hadoop.hdfs.protocol.SnapshotException";
-    pub const SNAPSHOT_ACCESS: &str =
+    pub(crate) const NOT_A_DIRECTORY: &str = "org.apache.hadoop.fs.PathIsNotDirectoryException";
+    pub(crate) const NOT_EMPTY: &str = "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException";
+    pub(crate) const NOT_FOUND: &str = "java.io.FileNotFoundException";
+    pub(crate) const NO_SUCH_METHOD: &str = "org.apache.hadoop.ipc.RpcNoSuchMethodException";
+    pub(crate) const NO_SUCH_PROTOCOL: &str = "org.apache.hadoop.ipc.RpcNoSuchProtocolException";
+    pub(crate) const PARENT_NOT_DIRECTORY: &str =
+        "org.apache.hadoop.fs.ParentNotDirectoryException";
+    pub(crate) const RPC_SERVER: &str = "org.apache.hadoop.ipc.RpcServerException";
+    pub(crate) const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
+    pub(crate) const SASL: &str = "javax.security.sasl.SaslException";
+    pub(crate) const SECURITY: &str = "java.lang.SecurityException";
+    pub(crate) const SNAPSHOT: &str = "org.apache.hadoop.hdfs.protocol.SnapshotException";
+    pub(crate) const SNAPSHOT_ACCESS: &str =
         "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException";
-    pub const SPACE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException";
-    pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
-    pub const UNSUPPORTED: &str = "java.lang.UnsupportedOperationException";
-    pub const VERSION_MISMATCH: &str = "org.apache.hadoop.ipc.RPC$VersionMismatch";
+    pub(crate) const SPACE_QUOTA: &str = "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException";
+    pub(crate) const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
+    pub(crate) const UNSUPPORTED: &str = "java.lang.UnsupportedOperationException";
+    pub(crate) const VERSION_MISMATCH: &str = "org.apache.hadoop.ipc.RPC$VersionMismatch";
 }
 
 /// A failed HDFS call.
@@ -48,7 +52,7 @@ pub struct Exception {
     pub(crate) errno: i32,
 }
 
-pub type Result<T, E = Exception> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Exception> = std::result::Result<T, E>;
 
 impl Exception {
     pub(crate) fn new(class: &str, message: impl Into<String>) -> Exception {
@@ -144,7 +148,7 @@ impl From<std::io::Error> for Exception {
 }
 
 /// The error for a reply of the wrong type.
-pub fn unexpected() -> Exception {
+pub(crate) fn unexpected() -> Exception {
     Exception::new(
         class::IO,
         "unexpected reply from the NameNode; check that it runs the same release as the gateway",
@@ -152,7 +156,7 @@ pub fn unexpected() -> Exception {
 }
 
 /// Turns the failure for a missing path into `None`.
-pub fn found<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn found<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.is_missing() => Ok(None),
         result => result.map(Some),

@@ -34,12 +34,12 @@
 //!   transfers and WebHDFS use all cores.
 //! - **The retry cache** stores a command's reply in the same step as its effect, under a hash of the client ID, call
 //!   ID and request.
+#![doc(hidden)]
 
 mod accounts;
 mod block;
 mod cache;
 mod checksums;
-#[doc(hidden)]
 pub mod client_config;
 mod context;
 mod data;
@@ -49,7 +49,6 @@ mod namenode;
 mod names;
 mod networks;
 mod peers;
-#[doc(hidden)]
 pub mod probe;
 mod proto;
 mod reading;
@@ -60,7 +59,6 @@ mod topology;
 mod webhdfs;
 mod writers;
 
-#[doc(hidden)]
 pub use {
     accounts::LocalAccounts,
     exception::Exception,

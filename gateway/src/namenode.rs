@@ -1,37 +1,37 @@
 //! The calls of `ClientProtocol`, the interface of an HDFS NameNode.
 
-pub mod acl;
-pub mod attributes;
+pub(crate) mod acl;
+pub(crate) mod attributes;
 mod batched_listing;
 mod call;
-pub mod cluster;
-pub mod concat;
-pub mod delegation;
+pub(crate) mod cluster;
+pub(crate) mod concat;
+pub(crate) mod delegation;
 mod diff_listing;
 mod diff_report;
-pub mod directories;
+pub(crate) mod directories;
 mod entries;
 mod links;
-pub mod listing;
-pub mod locations;
-pub mod namespace;
+pub(crate) mod listing;
+pub(crate) mod locations;
+pub(crate) mod namespace;
 mod open_files;
 mod paths;
-pub mod pipelines;
-pub mod policies;
-pub mod rename;
-pub mod snapshot_diff;
+pub(crate) mod pipelines;
+pub(crate) mod policies;
+pub(crate) mod rename;
+pub(crate) mod snapshot_diff;
 mod snapshot_dirs;
 mod snapshot_usage;
-pub mod snapshots;
-pub mod status;
-pub mod usage;
-pub mod writing;
-pub mod xattr;
+pub(crate) mod snapshots;
+pub(crate) mod status;
+pub(crate) mod usage;
+pub(crate) mod writing;
+pub(crate) mod xattr;
 
-pub use call::Call;
-pub use links::Links;
-pub use paths::check_new_name;
+pub(crate) use call::Call;
+pub(crate) use links::Links;
+pub(crate) use paths::check_new_name;
 
 use crate::exception::{Exception, Result, class};
 use crate::proto::namenode::{LastPage, Number};
@@ -44,7 +44,7 @@ use prost::Message;
 type Running<'a> = Boxed<'a, Result<Vec<u8>>>;
 
 /// Whether the failure of a call would end a file that the client has open.
-pub fn continues_open_file(method: &str) -> bool {
+pub(crate) fn continues_open_file(method: &str) -> bool {
     matches!(
         method,
         "addBlock"
@@ -60,7 +60,7 @@ pub fn continues_open_file(method: &str) -> bool {
 }
 
 /// Decodes a call's arguments and starts it.
-pub fn dispatch<'a>(
+pub(crate) fn dispatch<'a>(
     call: &'a Call<'a>,
     method: &str,
     mut arguments: Bytes,

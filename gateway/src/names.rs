@@ -19,7 +19,7 @@ fn escaped_byte(character: char) -> Option<u8> {
 }
 
 /// Converts a name or path for a client. The result is UTF-8.
-pub fn escape(name: Vec<u8>) -> Vec<u8> {
+pub(crate) fn escape(name: Vec<u8>) -> Vec<u8> {
     if name.iter().all(|byte| byte.is_ascii() && *byte != b':') {
         return name;
     }
@@ -40,12 +40,12 @@ pub fn escape(name: Vec<u8>) -> Vec<u8> {
 }
 
 /// Like [`escape`], as a string.
-pub fn escape_text(name: Vec<u8>) -> String {
+pub(crate) fn escape_text(name: Vec<u8>) -> String {
     String::from_utf8_lossy(&escape(name)).into_owned()
 }
 
 /// The inverse of [`escape`].
-pub fn unescape(text: &str) -> Vec<u8> {
+pub(crate) fn unescape(text: &str) -> Vec<u8> {
     if text.is_ascii() {
         return text.into();
     }

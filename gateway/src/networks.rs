@@ -16,7 +16,7 @@ fn prefix(address: IpAddr, bits: u32) -> Option<String> {
 }
 
 /// All networks that contain an address, the largest first.
-pub fn around(address: &str) -> Vec<String> {
+pub(crate) fn around(address: &str) -> Vec<String> {
     match address.parse::<IpAddr>() {
         Ok(ip) => (0..)
             .map_while(|bits| prefix(ip.to_canonical(), bits))

@@ -22,7 +22,7 @@ const CUT_OFF_ROUNDS: u32 = 10;
 
 /// Whether the gateway can reach the leader of the root partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub(crate) enum Reach {
     Connected,
     /// As far as is known, no gateway can.
     Leaderless,
@@ -50,7 +50,7 @@ pub async fn webhdfs_url(io: &Io, gateway: &str) -> Option<String> {
         .filter(|_| response.status != status::UNSUPPORTED)
 }
 
-pub struct Peers {
+pub(crate) struct Peers {
     /// The other gateways, each with whether it runs an earlier release, if that is known.
     listed: Mutex<BTreeMap<String, Option<bool>>>,
     /// When the leader last answered.
@@ -59,7 +59,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new() -> Peers {
+    pub(crate) fn new() -> Peers {
         Peers {
             listed: Mutex::default(),
             answered_ns: AtomicU64::new(0),
@@ -77,7 +77,7 @@ impl Peers {
     }
 
     /// Records the leader's list of the other gateways.
-    pub fn note_answer(&self, io: &Io, others: Vec<String>) {
+    pub(crate) fn note_answer(&self, io: &Io, others: Vec<String>) {
         self.answered_ns.store(io.mono_ns(), Ordering::Relaxed);
         self.set_reach(Reach::Connected);
         let mut listed = self.listed();
@@ -88,7 +88,7 @@ impl Peers {
     }
 
     /// Whether a gateway lacks operations that this one's clients would use.
-    pub fn is_outdated(&self, addr: &str) -> bool {
+    pub(crate) fn is_outdated(&self, addr: &str) -> bool {
         self.listed().get(addr) == Some(&Some(true))
     }
 
@@ -99,7 +99,7 @@ impl Peers {
     }
 
     /// Asks new and outdated peers, and all of them while the leader is silent.
-    pub async fn run(&self, io: &Io) {
+    pub(crate) async fn run(&self, io: &Io) {
         let mut rounds_behind = 0;
         loop {
             let is_silent = self.is_silent(io);

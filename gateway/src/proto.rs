@@ -7,14 +7,14 @@ macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($tag:tt $field:ident: $type:ty [$($attribute:tt)*],)* })*) => {$(
         $(#[$doc])*
         #[derive(Clone, PartialEq, prost::Message)]
-        pub struct $name {
+        pub(crate) struct $name {
             $(#[prost($($attribute)*, tag = $tag)] pub $field: $type,)*
         }
     )*};
 }
 
-pub mod data;
-pub mod listing;
-pub mod namenode;
-pub mod rpc;
-pub mod snapshots;
+pub(crate) mod data;
+pub(crate) mod listing;
+pub(crate) mod namenode;
+pub(crate) mod rpc;
+pub(crate) mod snapshots;

@@ -31,7 +31,7 @@ const CLOCK_DRIFT: i64 = 1000;
 
 /// The version of a file that a client has opened.
 #[derive(Clone, Copy)]
-pub struct Version {
+pub(crate) struct Version {
     pub ino: Ino,
     /// [`Attr::contents`], which appends change too.
     pub contents: u64,
@@ -40,7 +40,7 @@ pub struct Version {
 
 impl Version {
     /// The current attributes and version of a file. A NameNode of an earlier release counts no rewrites.
-    pub async fn of(
+    pub(crate) async fn of(
         context: &Context,
         attr: &Attr,
     ) -> Result<(Attr, Version), boomfs_client::Error> {
@@ -178,7 +178,7 @@ async fn keep_pinned(source: Weak<Source>, io: boomfs_io::Io) {
 }
 
 /// A byte range within one block of a file, which is read piece by piece.
-pub struct Pieces {
+pub(crate) struct Pieces {
     source: Arc<Source>,
     /// The part that has not been requested yet.
     left: Range<u64>,
@@ -191,7 +191,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    pub async fn open(
+    pub(crate) async fn open(
         context: &Arc<Context>,
         version: Version,
         range: Range<u64>,
@@ -223,12 +223,12 @@ impl Pieces {
         })
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.left.is_empty() && self.ahead.is_empty()
     }
 
     /// Ends the renewal of the pin. The file's locations stay cached for as long as the result lives.
-    pub fn finish(self) -> Arc<BlockReader> {
+    pub(crate) fn finish(self) -> Arc<BlockReader> {
         self.source.reader.close_file();
         Arc::clone(&self.source.reader)
     }
@@ -240,7 +240,7 @@ impl Pieces {
     }
 
     /// The next piece. Readahead grows with the pieces delivered, because a client that seeks abandons its transfer.
-    pub async fn next(&mut self) -> Result<Chunks> {
+    pub(crate) async fn next(&mut self) -> Result<Chunks> {
         let source = Arc::clone(&self.source);
         let first = self.ahead.pop_front().ok_or_else(|| self.take_range());
         while self.ahead.len() < self.delivered.min(AHEAD)

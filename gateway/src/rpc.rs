@@ -1,7 +1,7 @@
 //! Hadoop RPC connections. Calls run concurrently, and each is answered when it finishes.
 
-pub mod digest;
-pub mod frame;
+pub(crate) mod digest;
+pub(crate) mod frame;
 mod handshake;
 
 use crate::accounts::Login;
@@ -45,7 +45,7 @@ struct Connection<'a> {
     nonce: u64,
 }
 
-pub async fn serve(
+pub(crate) async fn serve(
     context: &Context,
     mut input: BufReader<ReadHalf>,
     mut output: WriteHalf,

@@ -10,20 +10,20 @@ use boomfs_wire::Credential;
 use md5::{Digest, Md5};
 use prost::Message;
 
-pub const POOL: &str = "BP-boomfs-";
+pub(crate) const POOL: &str = "BP-boomfs-";
 
 /// The lifetime of a block token, as in HDFS. Clients fetch a new one when it is refused.
 const BLOCK_TOKEN_MS: u64 = 10 * 3600 * 1000;
 
 /// The kinds of delegation tokens for `hdfs://`, `webhdfs://` and `swebhdfs://`. They differ only in this label.
-pub const HDFS: &str = "HDFS_DELEGATION_TOKEN";
+pub(crate) const HDFS: &str = "HDFS_DELEGATION_TOKEN";
 const WEBHDFS: &str = "WEBHDFS delegation";
 const SWEBHDFS: &str = "SWEBHDFS delegation";
 /// The bits of a token's ID that fit the sequence number of an identifier. The rest are in the ID of the master key.
 const SEQUENCE_BITS: u32 = 31;
 
 /// The kind of token and the `host:port` of a WebHDFS URL.
-pub fn web_service(url: &str) -> (&'static str, &str) {
+pub(crate) fn web_service(url: &str) -> (&'static str, &str) {
     match url.strip_prefix("https://") {
         Some(authority) => (SWEBHDFS, authority),
         None => (WEBHDFS, url.trim_start_matches("http://")),
@@ -70,7 +70,7 @@ fn take_text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// The identifier of a token that an administrator has issued. Clients parse it, so it has Hadoop's layout. The
 /// credential's ID does not fit the 32-bit sequence number, and takes the place of the renewer.
-pub fn identifier(credential: &Credential) -> Vec<u8> {
+pub(crate) fn identifier(credential: &Credential) -> Vec<u8> {
     let mut out = vec![0];
     put_text(&mut out, credential.account.name.as_bytes());
     put_text(&mut out, credential.id.to_string().as_bytes());
@@ -82,7 +82,7 @@ pub fn identifier(credential: &Credential) -> Vec<u8> {
 }
 
 /// The identifier of a token that a client has requested. Schedulers read its renewer and its dates.
-pub fn requested_identifier(
+pub(crate) fn requested_identifier(
     credential: &Credential,
     renewer: &str,
     real_user: &str,
@@ -108,7 +108,7 @@ pub fn requested_identifier(
 }
 
 /// The credential ID in either kind of identifier. Its other fields are not trusted.
-pub fn credential_id(identifier: &[u8]) -> Option<u64> {
+pub(crate) fn credential_id(identifier: &[u8]) -> Option<u64> {
     let input = &mut identifier.strip_prefix(&[0])?;
     let [_owner, renewer, _real_user] = [take_text(input)?, take_text(input)?, take_text(input)?];
     let [_issued, _limit, low, high] = [(); 4].map(|()| take_number(input));
@@ -118,7 +118,7 @@ pub fn credential_id(identifier: &[u8]) -> Option<u64> {
     }
 }
 
-pub fn has_password(token: &Token, credential: &Credential) -> bool {
+pub(crate) fn has_password(token: &Token, credential: &Credential) -> bool {
     // Comparing hashes reveals nothing about the expected value through timing.
     let secrets = credential.secrets.as_ref();
     secrets.is_some_and(|secrets| Md5::digest(secrets.password) == Md5::digest(&token.password))
@@ -136,14 +136,14 @@ fn put_token(out: &mut Vec<u8>, token: &Token) {
 }
 
 /// A token as WebHDFS sends it.
-pub fn to_url_string(token: &Token) -> String {
+pub(crate) fn to_url_string(token: &Token) -> String {
     let mut out = Vec::new();
     put_token(&mut out, token);
     URL_SAFE_NO_PAD.encode(out)
 }
 
 /// The identifier and password in [`to_url_string`].
-pub fn from_url_string(text: &str) -> Option<Token> {
+pub(crate) fn from_url_string(text: &str) -> Option<Token> {
     let bytes = URL_SAFE_NO_PAD
         .decode(text.trim().trim_end_matches('='))
         .ok()?;
@@ -156,7 +156,7 @@ pub fn from_url_string(text: &str) -> Option<Token> {
 }
 
 /// The contents of a Hadoop token file.
-pub fn token_file(tokens: &[Token]) -> Vec<u8> {
+pub(crate) fn token_file(tokens: &[Token]) -> Vec<u8> {
     let mut out = b"HDTS\0".to_vec();
     put_number(&mut out, tokens.len() as u64);
     for token in tokens {
@@ -169,7 +169,7 @@ pub fn token_file(tokens: &[Token]) -> Vec<u8> {
 }
 
 /// The pool ID of a file's blocks (`block.rs`).
-pub fn pool(ino: Ino) -> String {
+pub(crate) fn pool(ino: Ino) -> String {
     format!("{POOL}{ino}")
 }
 
@@ -178,7 +178,7 @@ fn block_key(credential: &Credential) -> Option<MacKey> {
 }
 
 /// A token to read a file, or with `epoch` to write it under that epoch. Empty without a credential.
-pub fn block_token(
+pub(crate) fn block_token(
     credential: Option<&Credential>,
     ino: Ino,
     epoch: Option<u64>,
@@ -203,13 +203,18 @@ pub fn block_token(
 }
 
 /// The ID of the credential under which a block token claims to allow this access. [`is_genuine`] must follow.
-pub fn claimed_credential(token: &Token, ino: Ino, epoch: Option<u64>, now_ms: u64) -> Option<u64> {
+pub(crate) fn claimed_credential(
+    token: &Token,
+    ino: Ino,
+    epoch: Option<u64>,
+    now_ms: u64,
+) -> Option<u64> {
     let claim = BlockTokenIdentifier::decode(token.identifier.as_slice()).ok()?;
     let allows = claim.pool == pool(ino) && claim.epoch == epoch && now_ms < claim.expiry_ms;
     claim.user.parse().ok().filter(|_| allows)
 }
 
-pub fn is_genuine(token: &Token, credential: &Credential) -> bool {
+pub(crate) fn is_genuine(token: &Token, credential: &Credential) -> bool {
     let seal = token.password.as_slice().try_into().ok();
     let key_and_seal = block_key(credential).zip(seal);
     key_and_seal.is_some_and(|(key, seal)| key.has_sealed(&token.identifier, seal))

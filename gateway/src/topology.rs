@@ -13,7 +13,7 @@ const HOLE_LOCATIONS: usize = 3;
 const ABSENT_REFRESHES: u32 = 10;
 
 /// A snapshot of the cluster's gateways and DataNodes.
-pub struct Topology {
+pub(crate) struct Topology {
     /// Never empty: this gateway comes first.
     gateways: Vec<GatewayInfo>,
     /// Recently listed gateways, each with the number of refreshes that lacked it.
@@ -24,7 +24,7 @@ pub struct Topology {
 const REPLICA_PREFIX: &str = "datanode-";
 
 /// The DataNode that a location from [`Topology::replica`] stands for.
-pub fn node_of(location: &Datanode) -> Option<u64> {
+pub(crate) fn node_of(location: &Datanode) -> Option<u64> {
     location.id.uuid.strip_prefix(REPLICA_PREFIX)?.parse().ok()
 }
 
@@ -47,7 +47,7 @@ fn datanode(gateway: &GatewayInfo, uuid: String, host: &str, rack: &str) -> Data
 
 impl Topology {
     /// Gateways with another kind of authentication are left out, because they would refuse this one's block tokens.
-    pub fn new(
+    pub(crate) fn new(
         own: &GatewayInfo,
         mut gateways: Vec<GatewayInfo>,
         sites: Vec<(NodeId, Site)>,
@@ -62,7 +62,7 @@ impl Topology {
     }
 
     /// Keeps the gateways that only the previous snapshot has as fallbacks.
-    pub fn after(mut self, previous: &Topology) -> Topology {
+    pub(crate) fn after(mut self, previous: &Topology) -> Topology {
         let listed = previous.gateways.iter().map(|gateway| (gateway.clone(), 0));
         for (gateway, refreshes) in listed.chain(previous.absent.iter().cloned()) {
             let is_listed = self.gateways.iter().any(|other| other.addr == gateway.addr);
@@ -73,12 +73,12 @@ impl Topology {
         self
     }
 
-    pub fn datanodes(&self) -> usize {
+    pub(crate) fn datanodes(&self) -> usize {
         self.sites.len()
     }
 
     /// The DataNodes on a host.
-    pub fn nodes_on(&self, host: &str) -> BTreeSet<NodeId> {
+    pub(crate) fn nodes_on(&self, host: &str) -> BTreeSet<NodeId> {
         let on_host = self.sites.iter().filter(|(_, site)| site.host == host);
         on_host.map(|(node, _)| *node).collect()
     }
@@ -110,7 +110,7 @@ impl Topology {
 
     /// A write pipeline. Only the first gateway receives data; the client falls back to the others in turn. A gateway is
     /// repeated under another ID if there are too few, so that the client can return to it after a restart.
-    pub fn pipeline(
+    pub(crate) fn pipeline(
         &self,
         client: &str,
         exclude: &[Datanode],
@@ -125,7 +125,7 @@ impl Topology {
     }
 
     /// A pipeline to replace a failed one. It starts with this gateway, which is known to work. Every ID ends with `label`.
-    pub fn replacement(
+    pub(crate) fn replacement(
         &self,
         client: &str,
         seed: u64,
@@ -151,7 +151,7 @@ impl Topology {
     }
 
     /// A DataNode under its real host name, with the address of a gateway on that host if there is one.
-    pub fn replica(&self, node: NodeId, seed: usize) -> Option<(bool, Datanode)> {
+    pub(crate) fn replica(&self, node: NodeId, seed: usize) -> Option<(bool, Datanode)> {
         let site = self.sites.get(&node)?;
         let mut candidates: Vec<_> = self
             .gateways
@@ -176,7 +176,7 @@ impl Topology {
 
     /// One location per replica: first those on the client's machine, then those whose host has a gateway. A range
     /// without replicas, such as a hole, gets a few gateways.
-    pub fn locations(&self, client: &str, replicas: &[NodeId], seed: u64) -> Vec<Datanode> {
+    pub(crate) fn locations(&self, client: &str, replicas: &[NodeId], seed: u64) -> Vec<Datanode> {
         let mut found: Vec<_> = (replicas.iter().zip(seed as usize % 1024..))
             .filter_map(|(node, seed)| self.replica(*node, seed))
             .collect();

@@ -33,7 +33,7 @@ const SECURITY_HEADERS: [(&str, &str); 3] = [
     ("cache-control", "no-store"),
 ];
 
-pub fn routes(context: Arc<Context>) -> Router {
+pub(crate) fn routes(context: Arc<Context>) -> Router {
     Router::new().fallback(serve).with_state(context)
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 const BUFFERED: usize = 96 << 20;
 
 /// The writes in progress. A file has one at a time, because all writers of a client share a buffer and a lease.
-pub struct Writers {
+pub(crate) struct Writers {
     files: Mutex<BTreeMap<Ino, LatestWrite>>,
     pub buffered: Semaphore,
 }
@@ -22,7 +22,7 @@ struct LatestWrite {
 }
 
 /// The right to write a file in this gateway.
-pub struct WriteGuard<'a> {
+pub(crate) struct WriteGuard<'a> {
     writers: &'a Writers,
     ino: Ino,
     /// Closed when a later write wants the file.
@@ -44,12 +44,12 @@ impl Writers {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.files().len()
     }
 
     /// Stops the file's current write and waits for it to end. `None` if that write has a later epoch.
-    pub async fn acquire(&self, ino: Ino, epoch: u64) -> Option<WriteGuard<'_>> {
+    pub(crate) async fn acquire(&self, ino: Ino, epoch: u64) -> Option<WriteGuard<'_>> {
         let (superseded, _running) = oneshot::channel();
         let lock = {
             let mut files = self.files();

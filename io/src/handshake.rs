@@ -58,11 +58,11 @@ fn peer_auth<T>(stream: &TlsStream<T>) -> PeerAuth {
 async fn connect_tls<T: AsyncRead + AsyncWrite + Unpin>(
     transport: T,
     keys: &Keys,
-    part: &str,
+    role: &str,
 ) -> io::Result<(PeerAuth, Box<TlsStream<T>>)> {
     let connector = TlsConnector::from(Arc::clone(&keys.held().client));
     let tls = connector
-        .connect_with(server_name(part)?, transport, |tls| {
+        .connect_with(server_name(role)?, transport, |tls| {
             tls.set_buffer_limit(Some(WRITE_BYTES))
         })
         .await;
@@ -70,31 +70,31 @@ async fn connect_tls<T: AsyncRead + AsyncWrite + Unpin>(
     Ok((peer_auth(&tls), Box::new(tls)))
 }
 
-/// The client side. The server must have the role `part`.
+/// The client side. The server must have the role `role`.
 ///
 /// The future is boxed, because every crate that awaits an `async fn` compiles its body again.
 pub(crate) fn connect<'a>(
     stream: Stream,
     keys: &'a Keys,
-    part: &'a str,
+    role: &'a str,
     is_simulated: bool,
 ) -> Boxed<'a, io::Result<Stream>> {
-    Box::pin(authenticate_server(stream, keys, part, is_simulated))
+    Box::pin(authenticate_server(stream, keys, role, is_simulated))
 }
 
 async fn authenticate_server(
     stream: Stream,
     keys: &Keys,
-    part: &str,
+    role: &str,
     is_simulated: bool,
 ) -> io::Result<Stream> {
     match stream.into_inner() {
         StreamInner::Real(tcp) => {
-            let (peer_auth, tls) = connect_tls(TlsSocket { tcp }, keys, part).await?;
+            let (peer_auth, tls) = connect_tls(TlsSocket { tcp }, keys, role).await?;
             Ok(Stream::new(StreamInner::Tls(tls), peer_auth))
         }
         StreamInner::Tunnel(pipe) if !is_simulated => {
-            let (peer_auth, tls) = connect_tls(pipe, keys, part).await?;
+            let (peer_auth, tls) = connect_tls(pipe, keys, role).await?;
             Ok(Stream::new(StreamInner::Tunnel(tls), peer_auth))
         }
         sim @ (StreamInner::Sim(_) | StreamInner::Tunnel(_)) => {
@@ -105,11 +105,11 @@ async fn authenticate_server(
             let (_, mine) = mine.ok_or_else(|| denied(&"the peer's CA is unknown"))?;
             send_identity(&mut stream, &authority, mine.as_ref()).await?;
             match theirs {
-                Some(principal) if principal.part == part => {
+                Some(principal) if principal.role == role => {
                     Ok(Stream::new(stream.into_inner(), PeerAuth::Known(principal)))
                 }
                 other => Err(denied(&format!(
-                    "the peer must have role {part}, but is {other:?}"
+                    "the peer must have role {role}, but is {other:?}"
                 ))),
             }
         }
@@ -164,13 +164,13 @@ async fn send_identity(
     authority: &Fingerprint,
     principal: Option<&Principal>,
 ) -> io::Result<()> {
-    let (part, number) = principal.map_or(("", 0), |principal| {
-        (principal.part.as_str(), principal.number)
+    let (role, number) = principal.map_or(("", 0), |principal| {
+        (principal.role.as_str(), principal.number)
     });
     let mut bytes = authority.to_vec();
     bytes.extend(number.to_le_bytes());
-    bytes.push(u8::try_from(part.len()).map_err(io::Error::other)?);
-    bytes.extend(part.as_bytes());
+    bytes.push(u8::try_from(role.len()).map_err(io::Error::other)?);
+    bytes.extend(role.as_bytes());
     stream.write_all(&bytes).await?;
     stream.flush().await
 }
@@ -179,9 +179,9 @@ async fn receive_identity(stream: &mut Stream) -> io::Result<(Fingerprint, Optio
     let mut authority = Fingerprint::default();
     stream.read_exact(&mut authority).await?;
     let number = stream.read_u64_le().await?;
-    let mut part = vec![0; usize::from(stream.read_u8().await?)];
-    stream.read_exact(&mut part).await?;
-    let part = String::from_utf8(part).map_err(io::Error::other)?;
-    let principal = (!part.is_empty()).then_some(Principal { part, number });
+    let mut role = vec![0; usize::from(stream.read_u8().await?)];
+    stream.read_exact(&mut role).await?;
+    let role = String::from_utf8(role).map_err(io::Error::other)?;
+    let principal = (!role.is_empty()).then_some(Principal { role, number });
     Ok((authority, principal))
 }

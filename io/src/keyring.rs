@@ -68,7 +68,7 @@ pub fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 pub fn read_all(dir: &Path) -> io::Result<Vec<Credentials>> {
     let all: io::Result<Vec<_>> = files(dir)?.iter().map(|path| read(path)).collect();
     let mut all = Vec::from_iter(all?.into_iter().flatten());
-    all.sort_by_key(|own| own.badge().part == "observer");
+    all.sort_by_key(|own| own.badge().role == "observer");
     Ok(all)
 }
 
@@ -108,9 +108,9 @@ mod tests {
     fn an_observer_certificate_does_not_hide_the_others() {
         let (io, dir) = (Io::real(), tempfile::tempdir().unwrap());
         let authority = Authority::found(&io).unwrap();
-        for (number, part) in [(1, "observer"), (2, "admin"), (3, "mount")] {
-            let part = part.to_owned();
-            let own = authority.credentials(&io, &Principal { part, number });
+        for (number, role) in [(1, "observer"), (2, "admin"), (3, "mount")] {
+            let role = role.to_owned();
+            let own = authority.credentials(&io, &Principal { role, number });
             write(
                 &dir.path().join(format!("{number}.pem")),
                 own.unwrap().to_pem(),
@@ -118,7 +118,7 @@ mod tests {
             .unwrap();
         }
         let all = read_all(dir.path()).unwrap();
-        let roles = Vec::from_iter(all.iter().map(|own| own.badge().part.as_str()));
+        let roles = Vec::from_iter(all.iter().map(|own| own.badge().role.as_str()));
         assert_eq!(roles, ["admin", "mount", "observer"]);
     }
 }

@@ -45,22 +45,22 @@ fn invalid_data(what: &str, why: &dyn fmt::Display) -> io::Error {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     /// The role, such as "namenode" or "datanode".
-    pub part: String,
+    pub role: String,
     /// The certificate ID.
     pub number: u64,
 }
 
 impl Principal {
     fn name(&self) -> String {
-        format!("{:016x}.{}", self.number, domain(&self.part))
+        format!("{:016x}.{}", self.number, domain(&self.role))
     }
 
     fn parse(name: &str) -> Option<Principal> {
         let (number, rest) = name.split_once('.')?;
-        let (part, domain) = rest.split_once('.')?;
+        let (role, domain) = rest.split_once('.')?;
         let number = u64::from_str_radix(number, 16).ok()?;
         (domain == DOMAIN).then(|| Principal {
-            part: part.to_owned(),
+            role: role.to_owned(),
             number,
         })
     }
@@ -72,8 +72,8 @@ impl Principal {
 }
 
 /// The DNS name that all certificates of a role share.
-fn domain(part: &str) -> String {
-    format!("{part}.{DOMAIN}")
+fn domain(role: &str) -> String {
+    format!("{role}.{DOMAIN}")
 }
 
 /// A private key for a certificate request.
@@ -365,8 +365,8 @@ impl Keys {
     /// # Errors
     /// The crypto provider does not support TLS 1.3.
     #[doc(hidden)]
-    pub fn newcomer(authority: Fingerprint) -> io::Result<Keys> {
-        KeySnapshot::newcomer(authority).map(Keys::of)
+    pub fn enrolling(authority: Fingerprint) -> io::Result<Keys> {
+        KeySnapshot::enrolling(authority).map(Keys::of)
     }
 }
 
@@ -427,7 +427,7 @@ impl KeySnapshot {
         })
     }
 
-    fn newcomer(authority: Fingerprint) -> io::Result<KeySnapshot> {
+    fn enrolling(authority: Fingerprint) -> io::Result<KeySnapshot> {
         let provider = Arc::new(default_provider());
         let known = PinnedCaVerifier {
             authority,
@@ -447,7 +447,7 @@ impl KeySnapshot {
     }
 }
 
-pub(crate) fn server_name(part: &str) -> io::Result<ServerName<'static>> {
-    let name = ServerName::try_from(domain(part));
-    name.map_err(|e| invalid_data(&format!("invalid role {part:?}"), &e))
+pub(crate) fn server_name(role: &str) -> io::Result<ServerName<'static>> {
+    let name = ServerName::try_from(domain(role));
+    name.map_err(|e| invalid_data(&format!("invalid role {role:?}"), &e))
 }

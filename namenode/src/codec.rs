@@ -15,7 +15,6 @@ pub mod operations;
 pub mod output;
 pub(crate) mod packer;
 mod peer_events;
-pub mod steps;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -35,7 +34,7 @@ pub struct Inputs {
     /// An authenticated observer connects.
     pub observes: RelId,
     /// A peer requests a certificate.
-    pub hello_newcomer: RelId,
+    pub hello_enrollment: RelId,
     pub request: RelId,
     pub ask: RelId,
     pub renew: RelId,
@@ -83,7 +82,7 @@ impl Inputs {
             hello_client: event(program, "hello_client", 6)?,
             hello_datanode: event(program, "hello_datanode", 10)?,
             observes: event(program, "hello_observer", 2)?,
-            hello_newcomer: event(program, "hello_enrollment", 8)?,
+            hello_enrollment: event(program, "hello_enrollment", 8)?,
             request: event(program, "request", 12)?,
             ask: event(program, "read_request", 9)?,
             renew: event(program, "renew", 5)?,

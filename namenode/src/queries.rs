@@ -7,7 +7,6 @@ mod directories;
 mod functions;
 mod glob;
 mod inline;
-#[doc(hidden)]
 pub mod library;
 mod lint;
 mod past;
@@ -27,7 +26,6 @@ use overlog::{Function, Host, Prepared, Row, Selection, Value, prepare_query};
 use std::sync::Arc;
 
 pub(crate) use trashed_files::refuse_totals_with_trash;
-#[doc(hidden)]
 pub use {
     accounts::Accounts,
     checks::{Check, LOCAL_MOUNT},
@@ -42,7 +40,6 @@ pub type Rows = Vec<Vec<Value>>;
 ///
 /// # Errors
 /// The rendered diagnostics, which have several lines; or the query selects a snapshot or reads the change log.
-#[doc(hidden)]
 pub fn check(
     running: &Program,
     text: &str,
@@ -60,7 +57,6 @@ fn without_changes(query: Prepared) -> Result<Prepared, String> {
 }
 
 /// Like [`check`], but allows the change log.
-#[doc(hidden)]
 pub fn check_for_client(
     running: &Program,
     text: &str,
@@ -141,7 +137,6 @@ fn defines(item: &Item, name: &str) -> bool {
 }
 
 /// The functions of a query that starts at `now_ns`.
-#[doc(hidden)]
 pub fn functions(now_ns: i64, accounts: &Accounts) -> Vec<Function> {
     [functions::all(now_ns), regexes::all(), accounts.functions()].concat()
 }
@@ -150,7 +145,6 @@ pub fn functions(now_ns: i64, accounts: &Accounts) -> Vec<Function> {
 ///
 /// # Errors
 /// A key is not a column.
-#[doc(hidden)]
 pub fn selection(
     columns: &[String],
     keys: &[(String, bool)],

@@ -19,7 +19,7 @@ pub(crate) mod intact;
 mod layout;
 pub mod log;
 pub mod record;
-pub mod segment;
+mod segment;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -11,14 +11,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 /// A query whose result changes whenever [`Definitions::read`] would.
-pub const CHANGES: &str = "v(0, N, V) :- materialized_view(N, V); v(1, N, U) :- account(N, U); \
+pub(crate) const CHANGES: &str = "v(0, N, V) :- materialized_view(N, V); v(1, N, U) :- account(N, U); \
     v(2, N, G) :- account_group(N, G); ? v(Kind, Name, Number);";
 
 const MAX_NAME: usize = 64;
 
 /// A row of `materialized_view`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Definition {
+pub(crate) struct Definition {
     pub version: u64,
     pub budget: u64,
     pub text: String,
@@ -33,7 +33,7 @@ pub struct Definitions {
 }
 
 /// A view with its plan, or with the reason why it has none.
-pub struct Entry {
+pub(crate) struct Entry {
     pub definition: Definition,
     /// Changes with anything that the plan depends on, including the views that it reads.
     pub key: u64,
@@ -42,10 +42,10 @@ pub struct Entry {
 
 /// The views by name.
 #[derive(Default)]
-pub struct Catalog(pub BTreeMap<String, Arc<Entry>>);
+pub(crate) struct Catalog(pub BTreeMap<String, Arc<Entry>>);
 
 /// The rows of `sys_user` and `sys_group`, if one of the texts may use them.
-pub async fn accounts(root: &Client, texts: Vec<&str>) -> Result<[Vec<Row>; 2], Error> {
+pub(crate) async fn accounts(root: &Client, texts: Vec<&str>) -> Result<[Vec<Row>; 2], Error> {
     if !texts.into_iter().any(Accounts::are_used_by) {
         return Ok(Default::default());
     }
@@ -247,7 +247,7 @@ fn with_query(name: &str, text: &str) -> Option<String> {
 
 impl Catalog {
     /// The source of a text that may read these views.
-    pub fn source(&self, text: String, accounts: &[Vec<Row>; 2]) -> Source {
+    pub(crate) fn source(&self, text: String, accounts: &[Vec<Row>; 2]) -> Source {
         let mentioned = self.0.iter().filter(|(name, _)| text.contains(*name));
         let views = mentioned.filter_map(|(name, entry)| {
             Some((name.clone(), entry.compiled.as_ref().ok()?.typed_columns()))
@@ -265,7 +265,7 @@ impl Catalog {
     }
 
     /// Replaces the diagnostic for a view that has no plan, and is therefore unknown, by the cause.
-    pub fn explain(&self, diagnostics: String) -> String {
+    pub(crate) fn explain(&self, diagnostics: String) -> String {
         let named = self
             .0
             .iter()
@@ -280,7 +280,7 @@ impl Catalog {
     }
 
     /// The names and keys of the views that a plan reads.
-    pub fn keys(&self, compiled: &Compiled) -> BTreeMap<String, u64> {
+    pub(crate) fn keys(&self, compiled: &Compiled) -> BTreeMap<String, u64> {
         let names = compiled.source.views.keys();
         names
             .filter_map(|name| Some((name.clone(), self.0.get(name)?.key)))

@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const FAILURES_PER_WARNING: u64 = 100;
 
 /// Announces this observer once. Returns all observers, by ID.
-pub async fn announce(context: &Context) -> Result<Vec<ObserverInfo>, Error> {
+pub(crate) async fn announce(context: &Context) -> Result<Vec<ObserverInfo>, Error> {
     let op = ReadOp::AnnounceObserver {
         observer: context.own.clone(),
         bytes: context.bytes.load(Relaxed),
@@ -45,7 +45,7 @@ pub async fn announce(context: &Context) -> Result<Vec<ObserverInfo>, Error> {
 }
 
 /// Keeps announcing, until the NameNodes refuse this observer.
-pub async fn keep_announcing(
+pub(crate) async fn keep_announcing(
     context: &Context,
     members: watch::Sender<Vec<ObserverInfo>>,
 ) -> Error {
@@ -71,7 +71,7 @@ pub async fn keep_announcing(
 }
 
 /// Takes part in one cluster after another.
-pub async fn run(
+pub(crate) async fn run(
     context: Arc<Context>,
     mut listed: watch::Receiver<Vec<ObserverInfo>>,
     mut joins: mpsc::Receiver<Join>,

@@ -19,11 +19,11 @@ const REPLACEMENT: &str = "observed_";
 const DERIVED: [&str; 4] = ["replicas", "spread", "subdirectory", "lost_bytes"];
 
 /// The name and the type of a column.
-pub type Column = (String, String);
+pub(crate) type Column = (String, String);
 
 /// Everything that a plan depends on. Every observer process derives the same plan from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Source {
+pub(crate) struct Source {
     pub text: String,
     /// The materialized views that the text may read, with their columns.
     pub views: BTreeMap<String, Vec<Column>>,
@@ -35,7 +35,7 @@ pub struct Source {
 
 /// A relation that the NameNodes send.
 #[derive(Clone, Debug)]
-pub struct Table {
+pub(crate) struct Table {
     pub name: String,
     pub columns: usize,
     /// Otherwise the root partition has all rows.
@@ -46,7 +46,7 @@ pub struct Table {
     pub placeholder: Option<usize>,
 }
 
-pub struct Compiled {
+pub(crate) struct Compiled {
     /// Has only the views that are read.
     pub source: Source,
     pub plan: Arc<Plan>,
@@ -56,7 +56,7 @@ pub struct Compiled {
 }
 
 impl Compiled {
-    pub fn typed_columns(&self) -> Vec<Column> {
+    pub(crate) fn typed_columns(&self) -> Vec<Column> {
         let types = self.types.iter().map(|ty| ty.name().to_owned());
         self.columns.iter().cloned().zip(types).collect()
     }
@@ -77,7 +77,7 @@ fn rules_with_clock() -> Result<&'static Program, String> {
 }
 
 /// Whether a query cannot see another relation of this name.
-pub fn is_free(name: &str) -> bool {
+pub(crate) fn is_free(name: &str) -> bool {
     Source {
         text: "? Free := true;".to_owned(),
         ..Source::default()
@@ -120,13 +120,13 @@ impl Source {
 
     /// Like [`Source::compile`], for a text that no observer has accepted yet. It refuses mistakes such as a size that
     /// is compared with a time.
-    pub fn compile_new(self) -> Result<Compiled, String> {
+    pub(crate) fn compile_new(self) -> Result<Compiled, String> {
         let query = self.check(self.now_ns)?;
         queries::refuse_mistakes(&query, &self.functions(self.now_ns))?;
         self.plan(query)
     }
 
-    pub fn compile(self) -> Result<Compiled, String> {
+    pub(crate) fn compile(self) -> Result<Compiled, String> {
         let query = self.check(self.now_ns)?;
         self.plan(query)
     }

@@ -11,18 +11,18 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
 
 /// Observers form a timely cluster only with the same release.
-pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The certificate of an open connection is checked again this often.
 const REVOCATION_CHECK: Duration = Duration::from_secs(2);
 
 /// A connection on which another observer asks to join.
-pub struct Join {
+pub(crate) struct Join {
     pub members: Vec<ObserverInfo>,
     pub id: u64,
     pub stream: Stream,
 }
 
-pub struct Context {
+pub(crate) struct Context {
     pub io: Io,
     /// For all partitions.
     pub client: Client,
@@ -40,7 +40,7 @@ pub struct Context {
 
 impl Context {
     /// Asks the rules whether a peer may read the metadata.
-    pub async fn authorize(&self, peer: &PeerAuth) -> Result<(), Failure> {
+    pub(crate) async fn authorize(&self, peer: &PeerAuth) -> Result<(), Failure> {
         let principal = match peer {
             PeerAuth::Anybody => return Ok(()),
             PeerAuth::Known(principal) => principal,
@@ -52,7 +52,7 @@ impl Context {
             }
         };
         let op = ReadOp::AuthorizeQuery {
-            role: principal.part.clone(),
+            role: principal.role.clone(),
             certificate: principal.number,
         };
         self.root
@@ -63,7 +63,7 @@ impl Context {
     }
 
     /// Waits until a peer's certificate is revoked.
-    pub async fn revocation(&self, peer: &PeerAuth) -> Failure {
+    pub(crate) async fn revocation(&self, peer: &PeerAuth) -> Failure {
         loop {
             tokio::time::sleep(REVOCATION_CHECK).await;
             match self.authorize(peer).await {
@@ -76,7 +76,7 @@ impl Context {
     }
 }
 
-pub fn failure(error: &Error) -> Failure {
+pub(crate) fn failure(error: &Error) -> Failure {
     // A client repeats its query after EAGAIN.
     let code = if error.errno() == errno::ECONNRESET {
         errno::EAGAIN
@@ -87,21 +87,21 @@ pub fn failure(error: &Error) -> Failure {
 }
 
 /// Runs planning off the runtime's threads.
-pub async fn plan<T: Send + 'static>(
+pub(crate) async fn plan<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| errno::failure(errno::EIO, format!("planning has failed: {error}")))
 }
 
-pub struct CoordinatorHandle {
+pub(crate) struct CoordinatorHandle {
     pub requests: mpsc::UnboundedSender<Request>,
     /// What the coordinator was last sent. The lock keeps an older version from following a newer one.
     catalog: Mutex<(Definitions, Arc<Catalog>)>,
 }
 
 impl CoordinatorHandle {
-    pub fn new(requests: mpsc::UnboundedSender<Request>) -> CoordinatorHandle {
+    pub(crate) fn new(requests: mpsc::UnboundedSender<Request>) -> CoordinatorHandle {
         CoordinatorHandle {
             requests,
             catalog: Mutex::default(),
@@ -109,7 +109,7 @@ impl CoordinatorHandle {
     }
 
     /// Reads the views from the root partition, and tells the coordinator if they have changed.
-    pub async fn refresh(&self, root: &Client) -> Result<Arc<Catalog>, Failure> {
+    pub(crate) async fn refresh(&self, root: &Client) -> Result<Arc<Catalog>, Failure> {
         let mut known = self.catalog.lock().await;
         let definitions = Definitions::read(root, "")
             .await

@@ -24,13 +24,13 @@ const MAX_QUERIES: usize = 256;
 /// The longest message in the state of a view.
 const MAX_MESSAGE: usize = 1024;
 
-pub enum Request {
+pub(crate) enum Request {
     Catalog(Arc<Catalog>),
     Query(Query),
 }
 
 /// A client's query.
-pub struct Query {
+pub(crate) struct Query {
     pub compiled: Arc<Compiled>,
     /// The keys of the views that it reads.
     pub views: BTreeMap<String, u64>,
@@ -57,7 +57,7 @@ struct View {
     failure: Option<String>,
 }
 
-pub struct Coordinator {
+pub(crate) struct Coordinator {
     client: Client,
     inputs: Inputs,
     views: BTreeMap<String, View>,
@@ -73,7 +73,7 @@ fn exceeded(budget: u64) -> String {
 }
 
 impl Coordinator {
-    pub fn new(client: Client, inputs: Inputs) -> Coordinator {
+    pub(crate) fn new(client: Client, inputs: Inputs) -> Coordinator {
         Coordinator {
             client,
             inputs,
@@ -84,7 +84,7 @@ impl Coordinator {
     }
 
     /// Runs until the observers must start over, and returns the reason.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         mut requests: mpsc::UnboundedReceiver<Request>,
         mut reports: mpsc::UnboundedReceiver<Reports>,

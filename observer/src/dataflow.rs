@@ -4,7 +4,7 @@ use overlog::continuous::{Report, Stop};
 use overlog::{QUERY_PART, Row};
 use std::collections::BTreeMap;
 
-pub struct Dataflow {
+pub(crate) struct Dataflow {
     pub id: u64,
     /// The timestamp of its first result.
     since: u64,
@@ -15,7 +15,7 @@ pub struct Dataflow {
 }
 
 impl Dataflow {
-    pub fn new(id: u64, since: u64, budget: u64, workers: usize) -> Dataflow {
+    pub(crate) fn new(id: u64, since: u64, budget: u64, workers: usize) -> Dataflow {
         Dataflow {
             id,
             since,
@@ -26,7 +26,7 @@ impl Dataflow {
     }
 
     /// Returns why the dataflow must be removed, if it must.
-    pub fn absorb(&mut self, worker: usize, mut report: Report) -> Option<Stop> {
+    pub(crate) fn absorb(&mut self, worker: usize, mut report: Report) -> Option<Stop> {
         self.changes.append(&mut report.changes);
         let stop = report.stop.take();
         *self.reports.get_mut(worker)? = report;
@@ -34,17 +34,17 @@ impl Dataflow {
     }
 
     /// The latest timestamp that all workers have completed, once there is a result.
-    pub fn completed(&self) -> Option<u64> {
+    pub(crate) fn completed(&self) -> Option<u64> {
         let frontier = self.reports.iter().map(|report| report.frontier).min()?;
         frontier.checked_sub(1).filter(|time| *time >= self.since)
     }
 
     /// Whether it has no result yet at a timestamp, and was started less than half a minute before.
-    pub fn is_starting(&self, time: u64) -> bool {
+    pub(crate) fn is_starting(&self, time: u64) -> bool {
         self.completed().is_none() && time < self.since + 30_000
     }
 
-    pub fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         self.reports
             .iter()
             .map(|report| report.rows)
@@ -53,12 +53,12 @@ impl Dataflow {
             .cast_unsigned()
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.reports.iter().map(|report| report.bytes).sum()
     }
 
     /// Takes the net changes up to a timestamp, each with whether the row is added.
-    pub fn take_changes(&mut self, time: u64) -> Vec<(Row, bool)> {
+    pub(crate) fn take_changes(&mut self, time: u64) -> Vec<(Row, bool)> {
         let mut due = Vec::from_iter(self.changes.extract_if(.., |(_, at, _)| *at <= time));
         due.sort_unstable();
         let net = due.chunk_by(|a, b| a.0 == b.0).filter_map(|updates| {
@@ -78,7 +78,7 @@ impl Dataflow {
     }
 
     /// An expression that fails in the query itself, rather than in a helper.
-    pub fn own_error(&self) -> Option<String> {
+    pub(crate) fn own_error(&self) -> Option<String> {
         self.errors()
             .into_iter()
             .find(|(rule, _)| rule.starts_with(QUERY_PART))
@@ -86,7 +86,7 @@ impl Dataflow {
     }
 
     /// Why it lacks rows.
-    pub fn failed_expression(&self) -> Option<String> {
+    pub(crate) fn failed_expression(&self) -> Option<String> {
         let (rule, error) = self.errors().into_iter().next()?;
         let place = match rule.starts_with('$') {
             true => String::new(),

@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub enum Event {
+pub(crate) enum Event {
     /// The following rows replace all earlier ones.
     Restart,
     Rows(Changes),
@@ -39,9 +39,9 @@ pub enum Event {
 }
 
 /// An event with the ID of its feed.
-pub type FeedEvent = (u64, Event);
+pub(crate) type FeedEvent = (u64, Event);
 
-pub struct Feed {
+pub(crate) struct Feed {
     pub id: u64,
     pub client: Client,
     /// The tables that the partition has, with their numbers.
@@ -62,7 +62,7 @@ struct Progress {
 }
 
 impl Feed {
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         loop {
             let error = tokio::select! {
                 outcome = self.follow() => outcome.err(),

@@ -48,7 +48,7 @@ struct Partition {
     trouble: Option<String>,
 }
 
-pub struct Inputs {
+pub(crate) struct Inputs {
     io: Io,
     pub commander: Commander,
     /// The timestamp of the next changes, in milliseconds since 1970.
@@ -63,7 +63,7 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    pub fn new(io: Io, commander: Commander) -> Inputs {
+    pub(crate) fn new(io: Io, commander: Commander) -> Inputs {
         let mut inputs = Inputs {
             io,
             commander,
@@ -80,18 +80,22 @@ impl Inputs {
     }
 
     /// Completes the current timestamp.
-    pub fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         self.time = (self.time + 1).max(self.io.now_ns().max(0).cast_unsigned() / 1_000_000);
         self.has_changes = false;
         self.commander.send(Command::Advance(self.time));
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.tables.is_empty()
     }
 
     /// Follows these tables too.
-    pub async fn require(&mut self, client: &Client, tables: Vec<&Table>) -> Result<(), Error> {
+    pub(crate) async fn require(
+        &mut self,
+        client: &Client,
+        tables: Vec<&Table>,
+    ) -> Result<(), Error> {
         let mut has_new = false;
         for table in tables {
             if self
@@ -139,7 +143,7 @@ impl Inputs {
     }
 
     /// Drops the tables that have long been missing from `needed`. Returns false if none would be left.
-    pub fn expire(&mut self, needed: &BTreeSet<&str>) -> bool {
+    pub(crate) fn expire(&mut self, needed: &BTreeSet<&str>) -> bool {
         let mut has_expired = false;
         for input in &mut self.tables {
             if needed.contains(input.table.name.as_str()) {
@@ -157,7 +161,7 @@ impl Inputs {
     }
 
     /// Why one of these tables cannot be followed.
-    pub fn refusal(&self, tables: &[Table]) -> Option<String> {
+    pub(crate) fn refusal(&self, tables: &[Table]) -> Option<String> {
         let own = self
             .tables
             .iter()
@@ -213,12 +217,12 @@ impl Inputs {
     }
 
     /// Waits for an event of a feed. Canceling this call loses none.
-    pub async fn next(&mut self) -> Option<FeedEvent> {
+    pub(crate) async fn next(&mut self) -> Option<FeedEvent> {
         self.events.1.recv().await
     }
 
     /// Returns false if the partitions have changed.
-    pub fn apply(&mut self, (feed, event): FeedEvent, has_dataflows: bool) -> bool {
+    pub(crate) fn apply(&mut self, (feed, event): FeedEvent, has_dataflows: bool) -> bool {
         let Some(partition) = self
             .partitions
             .iter_mut()
@@ -273,7 +277,7 @@ impl Inputs {
     }
 
     /// Whether the workers have these tables, and of each partition in `slots` at least that log slot.
-    pub fn has_reached(&self, tables: &[Table], slots: &BTreeMap<u32, u64>) -> bool {
+    pub(crate) fn has_reached(&self, tables: &[Table], slots: &BTreeMap<u32, u64>) -> bool {
         self.partitions.iter().all(|partition| {
             let wanted = slots.get(&partition.number).unwrap_or(&0);
             let is_loaded = |table: &Table| {
@@ -284,7 +288,7 @@ impl Inputs {
     }
 
     /// Why some changes do not arrive.
-    pub fn trouble(&self) -> Option<String> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         let describe = |partition: &Partition| {
             Some(format!(
                 "the observer cannot follow partition {}: {}",

@@ -2,6 +2,7 @@
 //! on timely workers (docs/VIEWS.md). This crate is internal and has no supported API.
 //!
 //! **Invariant:** an observer has no vote and no durable state, and its certificate allows only queries.
+#![doc(hidden)]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -23,7 +23,7 @@ const END: [u8; 48] = [0; 48];
 
 /// timely's end of a connection.
 #[derive(Clone)]
-pub struct Pipe {
+pub(crate) struct Pipe {
     incoming: Arc<Mutex<Incoming>>,
     outgoing: mpsc::Sender<Vec<u8>>,
 }
@@ -77,7 +77,7 @@ impl TimelyStream for Pipe {
 }
 
 /// Returns timely's end, and the future that moves the bytes until the connection fails or the future is dropped.
-pub fn open(stream: boomfs_io::Stream) -> (Pipe, impl Future<Output = io::Error>) {
+pub(crate) fn open(stream: boomfs_io::Stream) -> (Pipe, impl Future<Output = io::Error>) {
     let (reader, writer) = stream.into_split();
     let ((outgoing, chunks), (deliver, messages)) =
         (mpsc::channel(QUEUED_CHUNKS), mpsc::channel(QUEUED_CHUNKS));

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 /// What the client has not been sent yet.
 #[derive(Default)]
-pub struct Update {
+pub(crate) struct Update {
     pub added: BTreeSet<Row>,
     pub removed: BTreeSet<Row>,
     /// The rows complete the result as of this timestamp.
@@ -18,7 +18,7 @@ pub struct Update {
 }
 
 #[derive(Default)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     update: Mutex<Update>,
     ready: Notify,
 }
@@ -30,7 +30,7 @@ impl Outbox {
     }
 
     /// Adds net changes.
-    pub fn publish(&self, changes: impl Iterator<Item = (Row, bool)>, time: u64) {
+    pub(crate) fn publish(&self, changes: impl Iterator<Item = (Row, bool)>, time: u64) {
         self.change(|update| {
             update.time = Some(time);
             for (row, is_added) in changes {
@@ -45,16 +45,16 @@ impl Outbox {
         });
     }
 
-    pub fn warn(&self, warning: String) {
+    pub(crate) fn warn(&self, warning: String) {
         self.change(|update| update.warnings.push(warning));
     }
 
-    pub fn fail(&self, failure: Failure) {
+    pub(crate) fn fail(&self, failure: Failure) {
         self.change(|update| update.failure = Some(failure));
     }
 
     /// Waits for an update. Canceling this call loses none.
-    pub async fn take(&self) -> Update {
+    pub(crate) async fn take(&self) -> Update {
         self.ready.notified().await;
         std::mem::take(&mut self.update.lock().unwrap_or_else(PoisonError::into_inner))
     }

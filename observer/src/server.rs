@@ -32,7 +32,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Reading `inode` makes the mounts commit what they have completed under a delegation.
 const LAST_SLOT: &str = "? r(Slot) :- clock(Slot), notin inode(0);";
 
-pub async fn accept(context: Arc<Context>, listener: Listener) -> std::io::Error {
+pub(crate) async fn accept(context: Arc<Context>, listener: Listener) -> std::io::Error {
     let (mut connections, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
     loop {
         let stream = match listener.accept().await {
@@ -120,7 +120,7 @@ async fn check_member(context: &Context, peer: &PeerAuth, release: &str) -> Resu
     context.authorize(peer).await?;
     if peer
         .badge()
-        .is_some_and(|principal| principal.part != role::OBSERVER)
+        .is_some_and(|principal| principal.role != role::OBSERVER)
     {
         return Err(errno::failure(
             errno::EPERM,

@@ -22,13 +22,13 @@ use tokio::sync::mpsc::UnboundedSender;
 /// Planning recurses through a query's helpers.
 const STACK_BYTES: usize = 16 << 20;
 /// A worker steps its dataflows after it has inserted this many rows.
-pub const ROWS_PER_STEP: usize = 100_000;
+pub(crate) const ROWS_PER_STEP: usize = 100_000;
 
 /// Changes of the tables, each with the number of its table.
-pub type Changes = Vec<(usize, Row, isize)>;
+pub(crate) type Changes = Vec<(usize, Row, isize)>;
 
 #[derive(Serialize, Deserialize)]
-pub enum Command {
+pub(crate) enum Command {
     /// Adds the table with the next number.
     AddTable(String),
     /// Deletes the rows that a partition had before the current time.
@@ -71,10 +71,10 @@ impl Command {
 }
 
 /// A worker's number, and its reports by the ID of their dataflow.
-pub type Reports = (usize, Vec<(u64, Report)>);
+pub(crate) type Reports = (usize, Vec<(u64, Report)>);
 
 /// Sends commands to all workers.
-pub struct Commander {
+pub(crate) struct Commander {
     commands: mpsc::Sender<Command>,
     first: Option<Thread>,
     /// The number of workers in all processes.
@@ -82,7 +82,7 @@ pub struct Commander {
 }
 
 impl Commander {
-    pub fn send(&self, command: Command) {
+    pub(crate) fn send(&self, command: Command) {
         // If the worker has ended, the cluster is about to be formed again.
         _ = self.commands.send(command);
         self.first.iter().for_each(Thread::unpark);
@@ -90,7 +90,7 @@ impl Commander {
 }
 
 /// Dropping it stops the threads.
-pub struct Workers {
+pub(crate) struct Workers {
     threads: Vec<Thread>,
     stop: Arc<AtomicBool>,
     /// Closed when all threads have ended. Before that, it has the error of each that fails.
@@ -103,7 +103,7 @@ type Control = (mpsc::Receiver<Command>, UnboundedSender<Reports>);
 impl Workers {
     /// Starts `threads` workers. `pipes` has one place for each process, which is empty for this one. `bytes` gets the
     /// memory of their arrangements.
-    pub fn start(
+    pub(crate) fn start(
         pipes: Vec<Option<Pipe>>,
         threads: usize,
         reports: UnboundedSender<Reports>,
@@ -153,7 +153,7 @@ impl Workers {
         Ok((workers, commander))
     }
 
-    pub async fn failure(&mut self) -> String {
+    pub(crate) async fn failure(&mut self) -> String {
         format!(
             "a worker has failed: {}",
             self.ended.recv().await.unwrap_or_default()
@@ -161,7 +161,7 @@ impl Workers {
     }
 
     /// Stops the threads, and waits until they have freed their memory. The links must have been dropped.
-    pub async fn join(mut self) {
+    pub(crate) async fn join(mut self) {
         self.signal();
         while self.ended.recv().await.is_some() {}
     }

@@ -143,14 +143,16 @@ pub enum RunError {
 }
 
 impl RunError {
-    pub(crate) fn input(relation: &Relation, reason: impl Into<String>) -> RunError {
+    #[doc(hidden)]
+    pub fn input(relation: &Relation, reason: impl Into<String>) -> RunError {
         let (event, reason) = (relation.name.clone(), reason.into());
         RunError::Input { event, reason }
     }
 
     /// The rules and the message to report for a run that has succeeded without its local rules.
     #[cfg(feature = "engine")]
-    pub(crate) fn into_local_failure(self) -> (String, String) {
+    #[doc(hidden)]
+    pub fn into_local_failure(self) -> (String, String) {
         let (rules, cause) = match self {
             RunError::Limit { limit, rules } => (rules, format!("exceeded the limit of {limit}")),
             RunError::View { rule, reason } | RunError::Plan { rule, reason } => (rule, reason),
@@ -163,7 +165,8 @@ impl RunError {
         )
     }
 
-    pub(crate) fn plan(rule: &str, reason: impl Into<String>) -> RunError {
+    #[doc(hidden)]
+    pub fn plan(rule: &str, reason: impl Into<String>) -> RunError {
         let (rule, reason) = (rule.to_owned(), reason.into());
         RunError::Plan { rule, reason }
     }

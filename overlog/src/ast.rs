@@ -19,7 +19,7 @@ impl Ident {
 }
 
 /// Stands for the values that an extended enumeration already has. It is not a valid identifier.
-pub const EXISTING_WORDS: &str = "+=";
+pub(crate) const EXISTING_WORDS: &str = "+=";
 
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]

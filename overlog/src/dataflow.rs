@@ -53,7 +53,7 @@ pub(crate) struct Dataflow {
 }
 
 impl Dataflow {
-    pub fn new(plan: Plan) -> Dataflow {
+    pub(crate) fn new(plan: Plan) -> Dataflow {
         let (plan, allocator) = (Rc::new(plan), Allocator::Thread(Thread::default()));
         let context = Rc::new(RefCell::new(Context::new(&plan)));
         let notifications = Rc::clone(allocator.events());
@@ -71,7 +71,7 @@ impl Dataflow {
     }
 
     /// Runs a tick on the context's pending events.
-    pub fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.input.activate();
         if self.context.borrow_mut().begin_tick(&self.plan) {
             self.effects.activate();
@@ -83,7 +83,7 @@ impl Dataflow {
     }
 
     /// The operators and channels, as timely reports them.
-    pub fn describe(&self) -> Option<graph::Dataflow> {
+    pub(crate) fn describe(&self) -> Option<graph::Dataflow> {
         let (recorder, mut worker) = Recorder::new(
             WorkerConfig::default(),
             Allocator::Thread(Thread::default()),
@@ -92,7 +92,7 @@ impl Dataflow {
         recorder.dataflows(KIND).pop()
     }
 
-    pub fn statistics(&self) -> Vec<OperatorStatistics> {
+    pub(crate) fn statistics(&self) -> Vec<OperatorStatistics> {
         let Some(graph) = self.graph.get_or_init(|| self.describe()) else {
             return Vec::new();
         };

@@ -18,7 +18,7 @@ thread_local! {
 
 /// Returns and resets the bytes of long values that expressions processed on this thread. Queries charge them to their
 /// work budget.
-pub fn take_handled() -> usize {
+pub(crate) fn take_handled() -> usize {
     HANDLED.take()
 }
 
@@ -83,7 +83,7 @@ fn own(value: &Value) -> Ev<'static> {
 }
 
 /// Whether the expression uses a variable that an earlier error left undefined.
-pub fn undefined(e: &Expr, slots: &impl Slots) -> bool {
+pub(crate) fn undefined(e: &Expr, slots: &impl Slots) -> bool {
     match e {
         Expr::Const(_) => false,
         Expr::Var(v) => slots.slot(v.0 as usize).is_empty(),
@@ -131,7 +131,7 @@ pub fn test(e: &Expr, slots: &impl Slots, functions: &[Function]) -> Result<bool
 
 /// Evaluates an expression and appends its packed value. On failure, the caller must discard the partial output.
 #[inline]
-pub fn eval_into(
+pub(crate) fn eval_into(
     e: &Expr,
     slots: &impl Slots,
     functions: &[Function],

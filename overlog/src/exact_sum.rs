@@ -5,7 +5,7 @@ const LIMB: usize = 32;
 const LIMBS: usize = (1074 + 1024) / LIMB + 4;
 
 /// A sum of floats, exact until it is rounded.
-pub struct ExactSum {
+pub(crate) struct ExactSum {
     /// Signed digits in base 2^32, the lowest first.
     limbs: [i128; LIMBS],
     infinite_or_nan: Option<f64>,
@@ -21,7 +21,7 @@ impl Default for ExactSum {
 }
 
 impl ExactSum {
-    pub fn add(&mut self, x: f64) {
+    pub(crate) fn add(&mut self, x: f64) {
         if !x.is_finite() {
             self.infinite_or_nan = Some(self.infinite_or_nan.unwrap_or(0.0) + x);
             return;
@@ -42,7 +42,7 @@ impl ExactSum {
     }
 
     /// The nearest float, ties to even.
-    pub fn round(&self) -> f64 {
+    pub(crate) fn round(&self) -> f64 {
         if let Some(x) = self.infinite_or_nan {
             return x;
         }

@@ -98,7 +98,7 @@ pub fn eval(e: &Expr, env: &dyn Env, functions: &[Function]) -> Result<Value, Ev
 ///
 /// # Errors
 /// An operand of the wrong type; overflow.
-pub fn unary(op: UnaryOp, x: &Value) -> Result<Value, EvalError> {
+pub(crate) fn unary(op: UnaryOp, x: &Value) -> Result<Value, EvalError> {
     match (op, x) {
         (UnaryOp::Not, Value::Bool(b)) => Ok(Value::Bool(!b)),
         (UnaryOp::Neg, Value::Int(i)) => i

@@ -10,8 +10,9 @@ use fast::Fast;
 use std::fmt;
 use std::sync::Arc;
 
-pub use crate::value::{MAX_BYTES, MAX_ITEMS};
-pub use builtin::builtins;
+pub use crate::value::MAX_BYTES;
+pub(crate) use crate::value::MAX_ITEMS;
+pub(crate) use builtin::builtins;
 
 /// An evaluation error. It drops the affected binding and never stops a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

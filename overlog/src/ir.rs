@@ -411,7 +411,7 @@ pub fn compares(op: BinaryOp) -> bool {
     )
 }
 
-pub fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
+pub(crate) fn expr_vars(e: &Expr, out: &mut BTreeSet<VarId>) {
     match e {
         Expr::Const(_) => {}
         Expr::Var(v) => {

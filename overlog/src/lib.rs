@@ -12,6 +12,10 @@
 //!
 //! Running and querying need the default feature `engine`. `cargo run -p overlog --example reachability` shows all
 //! three steps.
+#![cfg_attr(
+    not(feature = "engine"),
+    allow(dead_code, unused_imports, reason = "the engine uses the rest")
+)]
 
 #[doc(hidden)]
 pub mod api;
@@ -59,9 +63,6 @@ pub mod node;
 #[cfg(feature = "engine")]
 #[doc(hidden)]
 pub mod oneshot;
-#[cfg(feature = "engine")]
-#[doc(hidden)]
-pub mod oracle;
 #[doc(hidden)]
 pub mod packed;
 #[doc(hidden)]

@@ -14,7 +14,7 @@ use crate::ir::{Program, RelId, RuleId};
 use crate::packed::Row;
 use crate::plan::regions::Regions;
 use crate::plan::{Indexes, Schedule, fingerprint, graph};
-use crate::query::{Feeds, Garbage, Subscriptions, Tree};
+use crate::query::{Feeds, Garbage, Tree};
 use crate::value::Value;
 use std::cell::RefMut;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub use crate::dataflow::trace;
 pub use crate::engine::graph::Graph;
 pub use crate::engine::snapshot::Snapshot;
 pub use crate::engine::statistics::{Clock, DataflowStatistics, OperatorStatistics};
-pub use crate::query::{Budget, Progress, Query, Subscription};
+pub use crate::query::Budget;
 
 /// A node that runs a program on differential dataflow. Not `Send`: it lives on one thread.
 pub struct Node {
@@ -44,7 +44,6 @@ pub struct Node {
     feeds: Feeds,
     runs: u64,
     reported: Rc<Reported>,
-    subscriptions: Subscriptions,
 }
 
 /// The problems of views that have been reported, and are not reported again.
@@ -194,7 +193,6 @@ impl Node {
             feeds: Feeds::default(),
             runs: 0,
             reported: Rc::default(),
-            subscriptions: Subscriptions::default(),
         })
     }
 

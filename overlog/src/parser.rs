@@ -9,9 +9,10 @@ mod rule;
 mod sql;
 
 pub use decl::is_type;
-pub use expr::{is_constant, is_variable};
+pub use expr::is_constant;
+pub(crate) use expr::is_variable;
 pub use query::{Query, Script, Statement, StatementKind, parse_query, parse_script, statements};
-pub use rule::aggregate_named;
+pub(crate) use rule::aggregate_named;
 pub(crate) use sql::translation;
 
 use crate::ast::{Expr, ExprKind, Ident, Item, Term, UnaryOp};
@@ -26,7 +27,7 @@ use std::ops::Range;
 pub const MAX_DEPTH: u32 = 100;
 
 /// Words that begin a statement. A relation cannot have such a name.
-pub const STATEMENTS: &[&str] = &[
+pub(crate) const STATEMENTS: &[&str] = &[
     "program",
     "include",
     "import",
@@ -43,7 +44,7 @@ pub const STATEMENTS: &[&str] = &[
 const DEFINITIONS: &[&str] = &["const", "fn", "words", "record"];
 
 /// Other words that cannot name a relation.
-pub const WORDS: &[&str] = &[
+pub(crate) const WORDS: &[&str] = &[
     "delete", "update", "next", "public", "notin", "in", "keys", "true", "false",
 ];
 
@@ -73,7 +74,7 @@ pub fn parse(source: u32, text: &str) -> Parsed {
 }
 
 /// The paths that a source includes, in order.
-pub fn includes(text: &str) -> Vec<String> {
+pub(crate) fn includes(text: &str) -> Vec<String> {
     let items = parse(0, text).items;
     let path = |item| match item {
         Item::Include { path, .. } => Some(String::from_utf8_lossy(&path).into_owned()),

@@ -40,7 +40,8 @@ pub(crate) mod windows;
 pub use graph::Strata;
 pub use guards::Guard;
 pub use indexes::{IndexDef, IndexId, Indexes};
-pub use operands::{Col, EventPattern, Operand, Range, bound_columns, columns, operand};
+pub(crate) use operands::bound_columns;
+pub use operands::{Col, EventPattern, Operand, Range, columns, operand};
 pub use schedule::Schedule;
 
 /// A hash that ties compiled rules to the program from which they were generated.
@@ -182,7 +183,7 @@ pub struct EventRule {
 }
 
 /// Plans a rule of an on-demand view for a set of bound columns. Also returns the variables that those columns bind.
-pub fn known_body(
+pub(crate) fn known_body(
     program: &Program,
     indexes: &Indexes,
     rule: &Rule,
@@ -223,7 +224,7 @@ pub struct Planner<'a> {
 
 impl Planner<'_> {
     /// Plans an event rule: each positive event atom as driver.
-    pub fn event_rule(&mut self, id: RuleId, rule: &Rule) -> Result<EventRule, RunError> {
+    pub(crate) fn event_rule(&mut self, id: RuleId, rule: &Rule) -> Result<EventRule, RunError> {
         let events: Vec<(usize, &Atom)> = order::positive_events(self.program, &rule.body);
         let mut drivers = Vec::with_capacity(events.len());
         for (at, atom) in &events {
@@ -254,11 +255,7 @@ impl Planner<'_> {
     }
 
     /// Plans a body without a driver, with these variables bound from the start.
-    pub fn free_body(
-        &mut self,
-        rule: &Rule,
-        bound: &mut BTreeSet<VarId>,
-    ) -> Result<Body, RunError> {
+    fn free_body(&mut self, rule: &Rule, bound: &mut BTreeSet<VarId>) -> Result<Body, RunError> {
         let terms: Vec<&Term> = rule.body.iter().collect();
         self.body(rule, &terms, bound)
     }

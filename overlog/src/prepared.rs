@@ -4,7 +4,7 @@ use crate::ir::{Program, Rule};
 use std::sync::Arc;
 
 /// The name of the rule that derives a query's result.
-pub const QUERY_RULE: &str = "query";
+pub(crate) const QUERY_RULE: &str = "query";
 
 /// Views with this prefix are parts of the query itself, so an expression that fails in them fails the query.
 pub const QUERY_PART: &str = "$query";

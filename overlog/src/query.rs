@@ -15,11 +15,11 @@
 //! totals, recursive views delete and rederive, and other views count derivations.
 
 mod access;
-mod adapters;
 mod api;
 mod cases;
 mod catalog;
 mod clause;
+mod collect;
 mod collections;
 mod context;
 mod delta;
@@ -47,9 +47,8 @@ mod subscription;
 mod table;
 mod warnings;
 
-pub(crate) use adapters::Subscriptions;
-pub use adapters::{Budget, Progress, Query, Subscription};
 pub use api::{Limits, Page, Selection, Status};
+pub use collect::Budget;
 pub(crate) use executor::Executor;
 pub(crate) use feed::Feeds;
 pub use hints::ViewHint;

@@ -3,6 +3,5 @@
 mod aggregate;
 mod strata;
 
-pub(crate) use aggregate::sum;
-pub use aggregate::{aggregate, merge};
+pub use aggregate::{aggregate, merge, sum};
 pub use strata::{Component, components, reads};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub const MAX_BYTES: usize = 1 << 24;
 
 /// The maximum length of a list produced by `+` or a built-in function.
-pub const MAX_ITEMS: usize = 1 << 20;
+pub(crate) const MAX_ITEMS: usize = 1 << 20;
 
 /// A value. All values have one total order: by type (bool, int, float, string, bytes, addr,
 /// list), then by value; a list compares element by element.

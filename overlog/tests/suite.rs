@@ -10,7 +10,6 @@
 mod suite {
     #[macro_use]
     mod harness;
-    mod adapters;
     mod by_key;
     mod compare;
     mod continuous;
@@ -30,6 +29,7 @@ mod suite {
     mod replication;
     mod rollups;
     mod rules;
+    mod select_all;
     mod shrink;
     mod streams;
     mod subject;

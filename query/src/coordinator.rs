@@ -28,7 +28,12 @@ const BOUNDARY: &str = "b(D) :- junction(D); b(P) :- b(D), dirstat(D, P); ? b(Di
 type Output = Sender<Result<Option<QueryPage>, Error>>;
 
 /// Sends the pages of a query and then its end, unless the receiver is dropped first.
-pub async fn serve(client: Client, request: QueryRequest, warn: WarningHandler, out: Output) {
+pub(crate) async fn serve(
+    client: Client,
+    request: QueryRequest,
+    warn: WarningHandler,
+    out: Output,
+) {
     tokio::select! {
         biased;
         () = out.closed() => {}

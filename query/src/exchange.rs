@@ -16,13 +16,13 @@ const MAX_BYTES: usize = 4 << 30;
 
 const HISTORY_BATCH: usize = 1 << 14;
 
-pub const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     steps: u64::MAX >> 1,
     bytes: MAX_BYTES,
 };
 
 /// A partition's name and client. The root partition is the first.
-pub type Partitions = [(String, Client)];
+pub(crate) type Partitions = [(String, Client)];
 
 /// The reply of one partition.
 #[derive(Default)]
@@ -33,7 +33,7 @@ struct Reply {
     is_loaded: bool,
 }
 
-pub struct Exchange {
+pub(crate) struct Exchange {
     pub plan: Plan,
     pub node: Node,
     is_subscription: bool,
@@ -46,7 +46,7 @@ pub struct Exchange {
 
 /// The facts that precede the fragments of a request. The client has checked the user's text, and generated text has
 /// lost its units, so the partitions make only the checks that need their data.
-pub fn allowances(request: &QueryRequest) -> String {
+pub(crate) fn allowances(request: &QueryRequest) -> String {
     let has_result = matches!(
         request.mode,
         QueryMode::Rows | QueryMode::Watch | QueryMode::Changes
@@ -65,7 +65,7 @@ pub fn allowances(request: &QueryRequest) -> String {
 
 impl Exchange {
     /// Starts the fragments. `request` has the options of the whole query.
-    pub fn start(
+    pub(crate) fn start(
         plan: Plan,
         partitions: &Partitions,
         request: &QueryRequest,
@@ -138,7 +138,7 @@ impl Exchange {
     }
 
     /// Waits for the first result of every partition. Returns false as [`Exchange::receive`] does.
-    pub async fn load(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn load(&mut self) -> Result<bool, Error> {
         while self.replies.iter().any(|reply| !reply.is_loaded) {
             if !self.receive().await? {
                 return Ok(false);
@@ -148,7 +148,11 @@ impl Exchange {
     }
 
     /// Fills the table of the relation `change`.
-    pub async fn load_history(&mut self, table: RelId, mut history: History) -> Result<(), Error> {
+    pub(crate) async fn load_history(
+        &mut self,
+        table: RelId,
+        mut history: History,
+    ) -> Result<(), Error> {
         let mut rows = Vec::new();
         while let Some(row) = history.next().await? {
             self.bytes += row.as_bytes().len() + 32;
@@ -170,7 +174,7 @@ impl Exchange {
 
     /// Applies one page. Returns false if a partition has restarted its subscription, so that the tables are of no use.
     /// Canceling this call loses no page.
-    pub async fn receive(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn receive(&mut self) -> Result<bool, Error> {
         if self.replies.is_empty() {
             return std::future::pending().await;
         }

@@ -10,7 +10,7 @@ use std::fmt::Write;
 
 /// A rule that partitions evaluate.
 #[derive(PartialEq, Eq)]
-pub struct Fragment {
+pub(crate) struct Fragment {
     head: Vec<String>,
     body: String,
     /// For each column, whether its JSON form tells its value exactly.
@@ -21,7 +21,12 @@ pub struct Fragment {
 }
 
 impl Fragment {
-    pub fn new(program: &Program, rule: &Rule, at_root: bool, is_whole_query: bool) -> Fragment {
+    pub(crate) fn new(
+        program: &Program,
+        rule: &Rule,
+        at_root: bool,
+        is_whole_query: bool,
+    ) -> Fragment {
         let (head, body) = rule_parts(program, rule);
         let is_plain = |ty| matches!(ty, Type::Int | Type::Str | Type::Bool);
         let is_plain = column_types(program, rule)
@@ -40,14 +45,14 @@ impl Fragment {
 
 /// The fragments of a plan, each with the client's table for its rows.
 #[derive(Default)]
-pub struct Fragments {
+pub(crate) struct Fragments {
     pub all: Vec<(Fragment, RelId)>,
     helpers: String,
 }
 
 impl Fragments {
     /// Adds the helpers that fragments read.
-    pub fn define(
+    pub(crate) fn define(
         &mut self,
         program: &Program,
         helpers: &BTreeMap<RelId, Vec<Rule>>,
@@ -77,7 +82,7 @@ impl Fragments {
     }
 
     /// The sort keys and limit that a partition may apply, given that the rows of the only fragment are the result.
-    pub fn selection(&self, selection: &Selection) -> (Vec<(String, bool)>, Option<u64>) {
+    pub(crate) fn selection(&self, selection: &Selection) -> (Vec<(String, bool)>, Option<u64>) {
         let limit = selection.limit.filter(|_| self.direct().is_some());
         let keys = selection.order.iter().filter(|_| limit.is_some());
         (
@@ -89,7 +94,7 @@ impl Fragments {
 
     /// One query for all of a partition's fragments, so that they see one snapshot. Each row starts with the number of
     /// its fragment.
-    pub fn text(&self, is_root: bool) -> Option<String> {
+    pub(crate) fn text(&self, is_root: bool) -> Option<String> {
         let own = self.all.iter().map(|(fragment, _)| fragment).enumerate();
         let own = Vec::from_iter(own.filter(|(_, fragment)| is_root || !fragment.at_root));
         own.first()?;
@@ -126,7 +131,7 @@ impl Fragments {
     }
 
     /// The table and row for a row of a reply. The last column tells the partitions' rows apart.
-    pub fn decode(&self, json: &str, partition: usize) -> Option<(RelId, Row)> {
+    pub(crate) fn decode(&self, json: &str, partition: usize) -> Option<(RelId, Row)> {
         let row: Vec<Json> = serde_json::from_str(json).ok()?;
         let row = match row.as_slice() {
             [Json::Array(inner)] => inner,
@@ -143,7 +148,7 @@ impl Fragments {
 }
 
 /// A plain value, or a list with the literal of a list with the value.
-pub fn value(json: &Json) -> Option<Value> {
+pub(crate) fn value(json: &Json) -> Option<Value> {
     match json {
         Json::Bool(truth) => Some(Value::Bool(*truth)),
         Json::Number(number) => number.as_i64().map(Value::Int),

@@ -37,14 +37,14 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub async fn open(client: &Client, query: &Prepared) -> Result<History, Error> {
+    pub(crate) async fn open(client: &Client, query: &Prepared) -> Result<History, Error> {
         Ok(History {
             reader: client.changes(&ChangeStart::Oldest, filter(query)).await?,
             users: user_names(client).await?,
         })
     }
 
-    pub async fn next(&mut self) -> Result<Option<Row>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Row>, Error> {
         let row = |record: ChangeRecord| {
             let user = self.users.get(&record.uid).cloned();
             let sequence = record.position.slot << INDEX_BITS | u64::from(record.position.index);

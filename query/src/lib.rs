@@ -4,6 +4,7 @@
 //! *fragments*: joins that every partition can compute from its own rows, without the placeholders. The fragments are sent
 //! as an ordinary query, their results become tables of an Overlog node in this process, and that node runs the rest.
 //! An unpartitioned cluster gets the query as it is, unless it reads the change log. A query that reads a materialized view goes to an observer.
+#![doc(hidden)]
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

@@ -21,7 +21,7 @@ const VIEW: RelKind = RelKind::View {
     invariant: false,
 };
 
-pub struct Plan {
+pub(crate) struct Plan {
     pub fragments: Fragments,
     /// The client's query, which reads only the fragments' tables.
     pub query: Prepared,
@@ -31,7 +31,7 @@ pub struct Plan {
 
 impl Plan {
     /// Plans a rule that reads relations of `program`. `boundary` has the partitions' top directories and their ancestors.
-    pub fn new(program: &Program, rule: &Rule, boundary: &[Value]) -> Result<Plan, String> {
+    pub(crate) fn new(program: &Program, rule: &Rule, boundary: &[Value]) -> Result<Plan, String> {
         let mut planner = Planner {
             splitter: Splitter::new(program, boundary),
             program: without_rules(program),
@@ -90,7 +90,7 @@ impl Plan {
     }
 
     /// The program of the node that stores the fragments' rows.
-    pub fn tables(&self) -> Program {
+    pub(crate) fn tables(&self) -> Program {
         let mut program = Program::clone(&self.query.program);
         program.rules.clear();
         program.facts.clear();

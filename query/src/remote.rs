@@ -19,7 +19,7 @@ const REGISTRATION: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A query for the observers, and where its pages go.
-pub struct Remote {
+pub(crate) struct Remote {
     pub client: Client,
     pub request: QueryRequest,
     pub stale: bool,
@@ -51,7 +51,7 @@ fn strings(rows: Vec<Vec<Value>>) -> impl Iterator<Item = String> {
 impl Remote {
     /// Sends the pages and then the end, unless the receiver is dropped first. If a NameNode has refused the query with
     /// `error`, that stands unless the query reads a materialized view.
-    pub async fn serve(self, error: Option<Error>) {
+    pub(crate) async fn serve(self, error: Option<Error>) {
         let answer = async {
             let root = self.client.select(0).await?;
             if let Some(error) = error {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 const MAX_BYTES: usize = 2 << 30;
 const BYTES_PER_ROW: usize = 48;
 
-pub const MAY_HAVE_GAP: &str = "the subscription resumed on a new connection, and changes in between may be missing; `boomfs changes` has no gaps";
+pub(crate) const MAY_HAVE_GAP: &str = "the subscription resumed on a new connection, and changes in between may be missing; `boomfs changes` has no gaps";
 
 /// Rows with their counts, because a page does not say whether it added or removed a row first.
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl Rows {
 }
 
 /// Turns the pages of a watched query into those of its changes.
-pub struct Baseline {
+pub(crate) struct Baseline {
     /// The result as of the last page that was passed on.
     reported: Option<Rows>,
     /// The result that is arriving after a start or a new connection.
@@ -60,7 +60,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    pub fn new(warn: WarningHandler) -> Baseline {
+    pub(crate) fn new(warn: WarningHandler) -> Baseline {
         Baseline {
             reported: None,
             loading: None,
@@ -70,7 +70,7 @@ impl Baseline {
     }
 
     /// The page to pass on, if any.
-    pub fn filter(&mut self, page: QueryPage) -> Option<QueryPage> {
+    pub(crate) fn filter(&mut self, page: QueryPage) -> Option<QueryPage> {
         if page.restarted {
             self.loading = Some(Rows::default());
         }

@@ -18,7 +18,7 @@ const MAX_CASES: usize = 64;
 
 /// Terms that are evaluated together in each partition, or only in the root partition.
 #[derive(Clone, Default)]
-pub struct Part {
+pub(crate) struct Part {
     pub terms: Vec<Term>,
     pub bound: Vars,
     pub at_root: bool,
@@ -29,7 +29,7 @@ pub struct Part {
 
 /// One case of a body.
 #[derive(Clone, Default)]
-pub struct Case {
+pub(crate) struct Case {
     pub parts: Vec<Part>,
     /// The terms that the client evaluates.
     pub rest: Vec<Term>,
@@ -37,7 +37,7 @@ pub struct Case {
 
 impl Case {
     /// The part that is the whole body.
-    pub fn only_part(&self) -> Option<&Part> {
+    pub(crate) fn only_part(&self) -> Option<&Part> {
         self.parts
             .first()
             .filter(|_| self.parts.len() == 1 && self.rest.is_empty())
@@ -68,7 +68,7 @@ fn vars_in(atom: &Atom, columns: &[usize]) -> Vars {
     columns.iter().filter_map(var).collect()
 }
 
-pub struct Splitter<'q> {
+pub(crate) struct Splitter<'q> {
     pub program: &'q Program,
     /// The inode numbers of the partitions' top directories and their ancestors.
     boundary: Value,
@@ -79,7 +79,7 @@ pub struct Splitter<'q> {
 }
 
 impl<'q> Splitter<'q> {
-    pub fn new(program: &'q Program, boundary: &[Value]) -> Self {
+    pub(crate) fn new(program: &'q Program, boundary: &[Value]) -> Self {
         Splitter {
             program,
             boundary: Value::list(boundary),
@@ -96,7 +96,7 @@ impl<'q> Splitter<'q> {
     }
 
     /// `None` for a helper that the client evaluates.
-    pub fn placement(&mut self, rel: RelId) -> Option<Placement> {
+    pub(crate) fn placement(&mut self, rel: RelId) -> Option<Placement> {
         if !placement::is_helper(self.program, rel) {
             return placement::of(&self.program.relation(rel).name);
         }
@@ -166,7 +166,7 @@ impl<'q> Splitter<'q> {
     }
 
     /// Whether every partition would compute the same values. Only the root partition has the accounts.
-    pub fn can_ship(&self, head: &[HeadArg]) -> bool {
+    pub(crate) fn can_ship(&self, head: &[HeadArg]) -> bool {
         head.iter().all(|arg| match arg {
             HeadArg::Expr(e) | HeadArg::Add(e) => self.is_portable(e),
             HeadArg::Agg(agg) => agg.args.iter().all(|e| self.is_portable(e)),
@@ -220,7 +220,11 @@ impl<'q> Splitter<'q> {
     }
 
     /// The cases of a body. Each match of the body is a match of exactly one.
-    pub fn cases(&mut self, body: &[Term], vars: &mut Vec<Var>) -> Result<Vec<Case>, String> {
+    pub(crate) fn cases(
+        &mut self,
+        body: &[Term],
+        vars: &mut Vec<Var>,
+    ) -> Result<Vec<Case>, String> {
         let body = self.unfold(body, vars)?;
         let mut uses = BTreeMap::<VarId, usize>::new();
         visit_atoms(&mut body.clone(), &mut |found| {

@@ -4,27 +4,27 @@ use overlog::Value;
 use overlog::ir::{Arg, Atom, Expr, HeadArg, Program, RelId, Span, Term, Type, Var, VarId};
 use overlog::visit::{Vars, atom_vars, atoms, new_var, vars_of, visit_head};
 
-pub fn atom(rel: RelId, args: impl IntoIterator<Item = Arg>, span: &Span) -> Atom {
+pub(crate) fn atom(rel: RelId, args: impl IntoIterator<Item = Arg>, span: &Span) -> Atom {
     let (args, span) = (args.into_iter().collect(), span.clone());
     Atom { rel, args, span }
 }
 
-pub fn column(var: VarId) -> HeadArg {
+pub(crate) fn column(var: VarId) -> HeadArg {
     HeadArg::Expr(Expr::Var(var))
 }
 
-pub fn number(number: usize) -> HeadArg {
+pub(crate) fn number(number: usize) -> HeadArg {
     HeadArg::Expr(Expr::Const(Value::Int(number as i64).into()))
 }
 
-pub fn head_vars(head: &[HeadArg]) -> Vars {
+pub(crate) fn head_vars(head: &[HeadArg]) -> Vars {
     let mut vars = Vars::new();
     visit_head(&mut head.to_vec(), &mut |var| _ = vars.insert(*var));
     vars
 }
 
 /// The variables that must be bound before a term is evaluated.
-pub fn inputs(term: &Term) -> Vars {
+pub(crate) fn inputs(term: &Term) -> Vars {
     match term {
         Term::Atom(_) => Vars::new(),
         Term::Not(atom) => atom_vars(atom).collect(),
@@ -34,7 +34,7 @@ pub fn inputs(term: &Term) -> Vars {
 }
 
 /// The variables that a term binds.
-pub fn outputs(term: &Term) -> Vars {
+pub(crate) fn outputs(term: &Term) -> Vars {
     match term {
         Term::Atom(atom) => atom_vars(atom).collect(),
         Term::Not(_) | Term::Test(_) => Vars::new(),
@@ -43,12 +43,12 @@ pub fn outputs(term: &Term) -> Vars {
     }
 }
 
-pub fn all_vars(term: &Term) -> Vars {
+pub(crate) fn all_vars(term: &Term) -> Vars {
     &inputs(term) | &outputs(term)
 }
 
 /// Gives a name to everything that tells two matches of a body apart, and returns those variables.
-pub fn identify_matches(program: &Program, body: &mut [Term], vars: &mut Vec<Var>) -> Vars {
+pub(crate) fn identify_matches(program: &Program, body: &mut [Term], vars: &mut Vec<Var>) -> Vars {
     let others = body
         .iter()
         .filter(|term| !matches!(term, Term::Unnest { .. }));

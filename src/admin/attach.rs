@@ -19,11 +19,11 @@ const TOP: &str = "? own(Top, Level) :- junction(Parent, 0), dentry(Parent, _, T
 /// The rule level from which a partition can adopt other ancestors.
 const REATTACH_LEVEL: u32 = 2;
 /// How long to wait for all DataNodes to register and report their blocks.
-pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Hands `path` to the group of the NameNode at `addr`, and waits until it serves files. It can be repeated. `owner`
 /// creates missing directories.
-pub async fn attach(
+pub(crate) async fn attach(
     io: &Io,
     client: &Client,
     [owner, admin]: [&Caller; 2],
@@ -103,7 +103,7 @@ async fn await_current(io: &Io, client: &Client, group: ClusterId) -> anyhow::Re
 }
 
 /// What a group of NameNodes says about itself.
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// Its ID.
     pub group: ClusterId,
     /// The ID of its root partition.
@@ -116,7 +116,7 @@ pub struct Candidate {
 
 impl Candidate {
     /// Asks the group of the NameNode at `addr`.
-    pub async fn fetch(io: &Io, addr: &str) -> anyhow::Result<Candidate> {
+    pub(crate) async fn fetch(io: &Io, addr: &str) -> anyhow::Result<Candidate> {
         let config = Config {
             deadline: members::IDENTIFY_TIMEOUT,
             ..Config::new(vec![addr.to_owned()], "partition")
@@ -167,7 +167,7 @@ impl Candidate {
 }
 
 /// Creates a directory and its ancestors if they are missing, and checks that it can become a partition.
-pub async fn empty_directory(
+pub(crate) async fn empty_directory(
     client: &Client,
     owner: &Caller,
     path: &RemotePath,
@@ -207,7 +207,7 @@ pub async fn empty_directory(
 
 /// Waits briefly until a partition has as many live DataNodes as the root partition, so that its first blocks get all
 /// their replicas.
-pub async fn await_datanodes(io: &Io, client: &Client, number: u32) -> anyhow::Result<()> {
+pub(crate) async fn await_datanodes(io: &Io, client: &Client, number: u32) -> anyhow::Result<()> {
     let live = |status: Status| status.nodes.iter().filter(|node| node.live).count();
     let wanted = live(client.select(0).await?.status().await?);
     let partition = client.select(number).await?;

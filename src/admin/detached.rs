@@ -10,7 +10,7 @@ use serde::Deserialize;
 /// Why a partition is not part of the tree.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub(crate) enum State {
     /// Only DataNodes or its own NameNodes know it.
     Unknown,
     /// It was removed, and can be attached again.
@@ -21,7 +21,7 @@ pub enum State {
 
 impl State {
     /// The state as commands print it.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             State::Unknown => "unknown",
             State::Removed => "removed",
@@ -32,7 +32,7 @@ impl State {
 
 /// A row of the view `detached_partition`.
 #[derive(Deserialize)]
-pub struct Detached {
+pub(crate) struct Detached {
     pub number: u32,
     pub cluster: ClusterId,
     /// Where it was attached last. Empty if that is not known.
@@ -46,13 +46,13 @@ pub struct Detached {
 
 impl Detached {
     /// The ID of its group, as commands print it.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         format!("{:016x}", self.cluster.0)
     }
 }
 
 /// The detached partitions by number.
-pub async fn detached(client: &Client) -> anyhow::Result<Vec<Detached>> {
+pub(crate) async fn detached(client: &Client) -> anyhow::Result<Vec<Detached>> {
     let text = "? detached_partition(Number, Cluster, Path, State, DataNodes, NameNodes);";
     status_rows(&client.select(0).await?, text)
         .await
@@ -60,13 +60,13 @@ pub async fn detached(client: &Client) -> anyhow::Result<Vec<Detached>> {
 }
 
 /// The number that a new partition would get, if one is left.
-pub async fn next_number(client: &Client) -> anyhow::Result<Option<usize>> {
+pub(crate) async fn next_number(client: &Client) -> anyhow::Result<Option<usize>> {
     let mut numbers = status_rows(client, "? next_partition_number(Number);").await?;
     Ok(numbers.pop().map(|(number,)| number))
 }
 
 /// Points out detached partitions that await a decision. NameNodes of earlier releases know of none.
-pub async fn mention(client: &Client) {
+pub(crate) async fn mention(client: &Client) {
     let is_pending = |one: &&Detached| match one.state {
         State::Unknown => true,
         State::Removed => one.datanodes > 0,
@@ -82,7 +82,7 @@ pub async fn mention(client: &Client) {
 }
 
 /// Points out the replicas that a drain has left on a DataNode, because no NameNode manages them.
-pub async fn mention_replicas(client: &Client, node: u64) -> anyhow::Result<()> {
+pub(crate) async fn mention_replicas(client: &Client, node: u64) -> anyhow::Result<()> {
     let text = format!(
         "? kept(Number) :- stored_partition({node}, Number, Cluster, true), notin partition(Number, Cluster), \
          notin removed_partition(Number, Cluster, _, true);"

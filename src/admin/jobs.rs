@@ -11,7 +11,7 @@ use std::fmt;
 
 /// Re-replication, drains, the balancer and policies, as `boomfs status` shows them.
 #[derive(Default)]
-pub struct Jobs {
+pub(crate) struct Jobs {
     repair: Option<Repair>,
     drains: Vec<Drain>,
     /// What the trash has to do with blocked drains.
@@ -23,7 +23,7 @@ pub struct Jobs {
 impl Jobs {
     /// Empty if the certificate allows no queries, or if the NameNode is of a release without these jobs. The drains
     /// cover all of `partitions`, the balancer is one that runs, and the policies are those of the first.
-    pub async fn read(partitions: &[&Client], status: &Status) -> anyhow::Result<Jobs> {
+    pub(crate) async fn read(partitions: &[&Client], status: &Status) -> anyhow::Result<Jobs> {
         let read = async {
             let client = partitions.first().context("no partition is available")?;
             let mut balancer = None;
@@ -61,7 +61,7 @@ impl Jobs {
     }
 
     /// One line per job.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let drains = self.drains.iter().map(ToString::to_string);
         let balancer = self.balancer.iter().map(ToString::to_string);
         let policies = self.policies.iter().map(ToString::to_string);
@@ -75,7 +75,7 @@ impl Jobs {
     }
 
     /// Adds the jobs to the JSON object of `boomfs status`.
-    pub fn add_to(&self, status: &mut Map<String, Value>) -> serde_json::Result<()> {
+    pub(crate) fn add_to(&self, status: &mut Map<String, Value>) -> serde_json::Result<()> {
         status.insert("repair".to_owned(), serde_json::to_value(&self.repair)?);
         status.insert(
             "out_of_service".to_owned(),
@@ -130,7 +130,7 @@ async fn repair(partitions: &[&Client]) -> anyhow::Result<Option<Repair>> {
 
 /// The row of `balancer_status`.
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
-pub struct Balancer {
+pub(crate) struct Balancer {
     pub state: String,
     bandwidth: u64,
     threshold_percent: u32,
@@ -142,7 +142,7 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.state == "running"
     }
 }
@@ -173,7 +173,7 @@ impl fmt::Display for Balancer {
 }
 
 /// The current or latest job.
-pub async fn balancer(client: &Client) -> anyhow::Result<Option<Balancer>> {
+pub(crate) async fn balancer(client: &Client) -> anyhow::Result<Option<Balancer>> {
     Ok(status_rows(client, "? balancer_status(State);")
         .await?
         .pop())
@@ -181,7 +181,7 @@ pub async fn balancer(client: &Client) -> anyhow::Result<Option<Balancer>> {
 
 /// A row of `drain_status`.
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
-pub struct Drain {
+pub(crate) struct Drain {
     pub node: u64,
     pub mode: String,
     pub state: String,
@@ -220,7 +220,7 @@ impl fmt::Display for Drain {
 
 impl Drain {
     /// The part of the trash, if replicas have nowhere to go.
-    pub async fn trash_cause(&self, partitions: &[&Client]) -> Option<String> {
+    pub(crate) async fn trash_cause(&self, partitions: &[&Client]) -> Option<String> {
         match self.stuck {
             0 => None,
             _ => trash_hints::of_drain(partitions, self.node).await,
@@ -247,7 +247,7 @@ impl Drain {
 }
 
 /// The DataNodes that are out of service, with the progress of all these partitions.
-pub async fn drains(partitions: &[&Client]) -> anyhow::Result<Vec<Drain>> {
+pub(crate) async fn drains(partitions: &[&Client]) -> anyhow::Result<Vec<Drain>> {
     let mut all: Vec<Drain> = Vec::new();
     for client in partitions {
         for row in status_rows::<Drain>(client, "? drain_status(Node);").await? {
@@ -262,7 +262,7 @@ pub async fn drains(partitions: &[&Client]) -> anyhow::Result<Vec<Drain>> {
 
 /// A row of `policy_status`.
 #[derive(Debug, Deserialize, Serialize)]
-pub struct PolicyStatus {
+pub(crate) struct PolicyStatus {
     pub name: String,
     state: String,
     min_replication: u32,
@@ -276,7 +276,7 @@ pub struct PolicyStatus {
 
 /// The columns of `expiry_policy` after the name.
 #[derive(Debug, Deserialize, Serialize)]
-pub struct Expiry {
+pub(crate) struct Expiry {
     max_files: u64,
     started_ns: i64,
     expired: u64,
@@ -319,7 +319,7 @@ impl fmt::Display for PolicyStatus {
 }
 
 /// The installed policies.
-pub async fn policies(client: &Client) -> anyhow::Result<Vec<PolicyStatus>> {
+pub(crate) async fn policies(client: &Client) -> anyhow::Result<Vec<PolicyStatus>> {
     let mut policies: Vec<PolicyStatus> = status_rows(client, "? policy_status(Name);").await?;
     if !policies.is_empty() {
         let text = "? r(Name, [Max, At, Done, Left]) :- expiry_policy(Name, Max, At, Done, Left);";

@@ -17,14 +17,14 @@ struct Absent {
     since_ns: i64,
 }
 
-pub struct Undelivered {
+pub(crate) struct Undelivered {
     /// The paths of the directories.
     conflicts: Vec<String>,
     absent: Vec<Absent>,
 }
 
 impl Undelivered {
-    pub async fn read(reports: &[Report]) -> anyhow::Result<Undelivered> {
+    pub(crate) async fn read(reports: &[Report]) -> anyhow::Result<Undelivered> {
         let (mut conflicts, mut absent) = (Vec::new(), Vec::new());
         for Report {
             client, partition, ..
@@ -49,12 +49,12 @@ impl Undelivered {
     }
 
     /// For the health summary.
-    pub fn warning(&self) -> Option<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let count = self.conflicts.len();
         (count > 0).then(|| format!("{count} conflict(s) in lost+found"))
     }
 
-    pub fn lines(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let conflicts = self.conflicts.iter().map(|path| {
             format!("conflict: {path} holds changes that a mount could not apply; read its operations.txt, and then remove it")
         });
@@ -65,7 +65,7 @@ impl Undelivered {
         conflicts.chain(absent).map(|line| output::plain(&line))
     }
 
-    pub fn add_to(&self, object: &mut Map<String, Value>) {
+    pub(crate) fn add_to(&self, object: &mut Map<String, Value>) {
         object.insert("conflicts".to_owned(), json!(self.conflicts));
         object.insert("absent_mounts".to_owned(), json!(self.absent));
     }

@@ -9,11 +9,11 @@ use std::time::Duration;
 /// Timeout of a membership change. A new NameNode may have to fetch the whole state first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for reading the identity of a new NameNode.
-pub const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Adds a NameNode, replacing another unless `replaces` is 0, and waits until it is a voting member.
-pub async fn add(
+pub(crate) async fn add(
     io: &Io,
     client: &Client,
     caller: &Caller,
@@ -44,7 +44,7 @@ pub async fn add(
 }
 
 /// Removes a NameNode and waits until the change takes effect.
-pub async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
+pub(crate) async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
     let caller = host::caller()?;
     let remove = || client.remove_namenode(&caller, node);
     let removed = retry_on(io, errno::EBUSY, POLL, remove).await;
@@ -59,7 +59,7 @@ pub async fn remove(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()
 }
 
 /// Removes a DataNode, retrying while the leader is in safe mode.
-pub async fn remove_datanode(
+pub(crate) async fn remove_datanode(
     io: &Io,
     client: &Client,
     node: NodeId,
@@ -72,7 +72,7 @@ pub async fn remove_datanode(
 }
 
 /// Transfers leadership to `node` and waits until it is the leader.
-pub async fn transfer(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
+pub(crate) async fn transfer(io: &Io, client: &Client, node: NodeId) -> anyhow::Result<()> {
     let caller = host::caller()?;
     let started = io.mono_ns();
     loop {

@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-pub const POLL: Duration = Duration::from_millis(100);
+pub(crate) const POLL: Duration = Duration::from_millis(100);
 /// How long a status report waits for each partition.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The path or number of a partition, for display.
-pub fn name(partition: &Partition) -> String {
+pub(crate) fn name(partition: &Partition) -> String {
     output::plain(&partition.name())
 }
 
 /// The nodes that a partition's leader has found stalled, slow or isolated.
 #[derive(Default)]
-pub struct Impaired {
+pub(crate) struct Impaired {
     pub namenodes: Vec<Impairment>,
     pub datanodes: Vec<Impairment>,
 }
@@ -38,7 +38,7 @@ async fn health(client: &Client) -> Result<(Status, Impaired), boomfs_client::Er
 }
 
 /// A partition, a client for it, and its status or why it has none.
-pub struct Report {
+pub(crate) struct Report {
     pub partition: Partition,
     pub client: Client,
     pub status: Result<Status, String>,
@@ -46,7 +46,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let (partition, status) = (&self.partition, self.status.as_ref().ok());
         json!({
             "number": partition.number, "path": partition.name(), "id": format!("{:016x}", partition.cluster.0),
@@ -57,7 +57,7 @@ impl Report {
 }
 
 /// Asks all partitions in the client's scope for their status at once. With several, one that is down is not waited for.
-pub async fn reports(client: &Client) -> anyhow::Result<Vec<Report>> {
+pub(crate) async fn reports(client: &Client) -> anyhow::Result<Vec<Report>> {
     let scope = client.scope().await?;
     if let [(partition, client)] = scope.as_slice() {
         let (partition, client) = (partition.clone(), client.clone());
@@ -91,7 +91,7 @@ pub async fn reports(client: &Client) -> anyhow::Result<Vec<Report>> {
 
 /// Does the same in each partition of the client's scope, even if one fails. With several, a line names each partition
 /// before its output.
-pub async fn each(
+pub(crate) async fn each(
     client: &Client,
     as_json: bool,
     work: impl AsyncFn(&Client) -> anyhow::Result<()>,
@@ -116,7 +116,7 @@ pub async fn each(
 }
 
 /// The results of `read` in each partition of the client's scope, joined.
-pub async fn collect<T>(
+pub(crate) async fn collect<T>(
     client: &Client,
     read: impl AsyncFn(&Client) -> anyhow::Result<Vec<T>>,
 ) -> anyhow::Result<Vec<T>> {
@@ -133,7 +133,7 @@ pub async fn collect<T>(
 }
 
 /// The partitions in the client's scope that have a part of the tree at `path`, each with the top of its part.
-pub async fn under(
+pub(crate) async fn under(
     client: &Client,
     path: &RemotePath,
 ) -> anyhow::Result<Vec<(Partition, Client, Vec<u8>)>> {
@@ -155,7 +155,11 @@ pub async fn under(
 }
 
 /// Waits until every partition has copied what the root partition has committed so far. `done` says what that is.
-pub async fn await_copies(client: &Client, timeout: Duration, done: &str) -> anyhow::Result<()> {
+pub(crate) async fn await_copies(
+    client: &Client,
+    timeout: Duration,
+    done: &str,
+) -> anyhow::Result<()> {
     let (io, started) = (Io::real(), std::time::Instant::now());
     loop {
         let all = client.partitions().await?;

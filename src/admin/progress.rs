@@ -9,7 +9,7 @@ const POLL: Duration = Duration::from_millis(250);
 const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of a job, for people and as JSON.
-pub trait Print: Display + serde::Serialize {
+pub(crate) trait Print: Display + serde::Serialize {
     fn print(&self, json: bool) -> anyhow::Result<()> {
         match json {
             true => output::json(&serde_json::to_value(self)?),
@@ -21,7 +21,7 @@ pub trait Print: Display + serde::Serialize {
 impl<T: Display + serde::Serialize> Print for T {}
 
 /// Prints a job's progress until `has_ended`, and returns its last state.
-pub async fn follow<T: Print + PartialEq>(
+pub(crate) async fn follow<T: Print + PartialEq>(
     json: bool,
     poll: impl AsyncFn() -> anyhow::Result<T>,
     has_ended: impl Fn(&T) -> bool,

@@ -10,18 +10,18 @@ use serde::de::DeserializeOwned;
 const LIMIT: u64 = 100_000;
 
 /// A query about what is stored. It waits for the mounts to flush, but one that hangs must not stop an administrator.
-pub fn about_stored(text: &str) -> QueryRequest {
+pub(crate) fn about_stored(text: &str) -> QueryRequest {
     QueryRequest::new(Check::Flush.fact() + text)
 }
 
 /// Waits until the mounts that respond have committed what they completed under delegations.
-pub async fn flush_mounts(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn flush_mounts(client: &Client) -> anyhow::Result<()> {
     let rows = rows::<(u64,)>(client, "? r(Inodes) :- usage(Inodes);");
     rows.await.map(drop)
 }
 
 /// Passes each row of a query to `take`.
-pub async fn each_row<T: DeserializeOwned>(
+pub(crate) async fn each_row<T: DeserializeOwned>(
     client: &Client,
     request: QueryRequest,
     mut take: impl FnMut(T) -> anyhow::Result<()>,
@@ -36,7 +36,7 @@ pub async fn each_row<T: DeserializeOwned>(
 }
 
 /// The sorted rows of a status query. It does not wait for mounts to flush, and is repeated after a failover.
-pub async fn status_rows<T: DeserializeOwned>(
+pub(crate) async fn status_rows<T: DeserializeOwned>(
     client: &Client,
     text: &str,
 ) -> anyhow::Result<Vec<T>> {
@@ -54,7 +54,7 @@ pub async fn status_rows<T: DeserializeOwned>(
 }
 
 /// Like [`status_rows`], but empty without the right to query, or if the NameNode's release lacks a relation.
-pub async fn optional_rows<T: DeserializeOwned>(
+pub(crate) async fn optional_rows<T: DeserializeOwned>(
     client: &Client,
     text: &str,
 ) -> anyhow::Result<Vec<T>> {
@@ -65,18 +65,21 @@ pub async fn optional_rows<T: DeserializeOwned>(
 }
 
 /// The errno of a client's error.
-pub fn errno_of(error: &anyhow::Error) -> Option<i32> {
+pub(crate) fn errno_of(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref().map(boomfs_client::Error::errno)
 }
 
 /// At most [`LIMIT`] rows of a query [`about_stored`] data.
-pub async fn rows<T: DeserializeOwned>(client: &Client, query: &str) -> anyhow::Result<Vec<T>> {
+pub(crate) async fn rows<T: DeserializeOwned>(
+    client: &Client,
+    query: &str,
+) -> anyhow::Result<Vec<T>> {
     let answer = client.query(&about_stored(query).text, LIMIT).await?;
     answer.rows.iter().map(|text| parse(text)).collect()
 }
 
 /// Like [`rows`], in every partition of the client's scope.
-pub async fn rows_in_scope<T: DeserializeOwned>(
+pub(crate) async fn rows_in_scope<T: DeserializeOwned>(
     client: &Client,
     query: &str,
 ) -> anyhow::Result<Vec<T>> {
@@ -84,7 +87,7 @@ pub async fn rows_in_scope<T: DeserializeOwned>(
 }
 
 /// All rows of a query, in the order in which they arrive.
-pub async fn collect<T: DeserializeOwned>(
+pub(crate) async fn collect<T: DeserializeOwned>(
     client: &Client,
     request: QueryRequest,
 ) -> anyhow::Result<Vec<T>> {

@@ -10,10 +10,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 /// The entry of a directory that leads to its snapshots.
-pub const LISTING: &[u8] = b".snapshot";
+pub(crate) const LISTING: &[u8] = b".snapshot";
 
 /// The inode number that a directory has in queries, and a client of its partition.
-pub async fn directory(client: &Client, dir: &RemotePath) -> anyhow::Result<(Client, u64)> {
+pub(crate) async fn directory(client: &Client, dir: &RemotePath) -> anyhow::Result<(Client, u64)> {
     if !client.is_restricted() {
         let caller = crate::host::caller()?;
         let found = client.lookup(&caller, &dir.at(), true).await;
@@ -35,7 +35,11 @@ pub async fn directory(client: &Client, dir: &RemotePath) -> anyhow::Result<(Cli
 }
 
 /// The ID of a snapshot, and a client of its partition.
-pub async fn find(client: &Client, dir: &RemotePath, name: &[u8]) -> anyhow::Result<(Client, u64)> {
+pub(crate) async fn find(
+    client: &Client,
+    dir: &RemotePath,
+    name: &[u8],
+) -> anyhow::Result<(Client, u64)> {
     let (client, ino) = directory(client, dir).await?;
     let query = format!("? r(Id, Name) :- snapshot(Id, {ino}, Name);");
     let all: Vec<(u64, String)> = status_rows(&client, &query).await?;
@@ -49,7 +53,7 @@ pub async fn find(client: &Client, dir: &RemotePath, name: &[u8]) -> anyhow::Res
 }
 
 /// Like [`find`], for `DIR/.snapshot/NAME`, or a name that only one snapshot has.
-pub async fn find_named(client: &Client, text: &OsStr) -> anyhow::Result<(Client, u64)> {
+pub(crate) async fn find_named(client: &Client, text: &OsStr) -> anyhow::Result<(Client, u64)> {
     let path = RemotePath::from(text);
     let listing = path.parent();
     if let Some(name) = path.name()
@@ -78,7 +82,7 @@ pub async fn find_named(client: &Client, text: &OsStr) -> anyhow::Result<(Client
 
 /// A row of `failing_schedule`.
 #[derive(serde::Deserialize, serde::Serialize)]
-pub struct FailingSchedule {
+pub(crate) struct FailingSchedule {
     path: String,
     name: String,
     error: String,
@@ -101,7 +105,7 @@ impl std::fmt::Display for FailingSchedule {
 }
 
 /// The failing schedules of all available partitions.
-pub async fn failing_schedules(reports: &[Report]) -> anyhow::Result<Vec<FailingSchedule>> {
+pub(crate) async fn failing_schedules(reports: &[Report]) -> anyhow::Result<Vec<FailingSchedule>> {
     let query =
         "? r(Path, Name, Error, N) :- failing_schedule(Dir, Name, Error, N), fqpath(Path, Dir);";
     let mut all = Vec::new();

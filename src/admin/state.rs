@@ -15,7 +15,7 @@ const SAFE_MODE_TIMEOUT: Duration = Duration::from_secs(90);
 const OPEN_RESTORE: &str = "? r(Since) :- restoring(Since, _);";
 
 /// Waits for safe mode to end. Before that, replicas that have not been reported would count as missing.
-pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
     let io = Io::real();
     let ended = async {
         if client.status().await?.starting {
@@ -31,13 +31,13 @@ pub async fn await_safe_mode_end(client: &Client) -> anyhow::Result<()> {
 }
 
 /// The time of the restored state, if a partition has an open restore.
-pub async fn open_restore(client: &Client) -> anyhow::Result<Option<i64>> {
+pub(crate) async fn open_restore(client: &Client) -> anyhow::Result<Option<i64>> {
     let rows: Vec<(i64,)> = queries::status_rows(client, OPEN_RESTORE).await?;
     Ok(rows.first().map(|(since,)| *since))
 }
 
 /// The same for `boomfs status`, which also works without the right to query and with a release without restores.
-pub async fn open_restore_if_readable(client: &Client) -> anyhow::Result<Option<i64>> {
+pub(crate) async fn open_restore_if_readable(client: &Client) -> anyhow::Result<Option<i64>> {
     let rows: Vec<(i64,)> = queries::optional_rows(client, OPEN_RESTORE).await?;
     Ok(rows.first().map(|(since,)| *since))
 }

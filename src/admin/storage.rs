@@ -17,7 +17,7 @@ struct Usage {
 }
 
 #[derive(Default)]
-pub struct Storage {
+pub(crate) struct Storage {
     classes: BTreeMap<u64, String>,
     /// By code.
     usage: BTreeMap<String, Usage>,
@@ -34,7 +34,7 @@ pub struct Storage {
 const USAGE: &str = "? r(Code, [Blocks, Bytes, Stored, Replicated]) :- erasure_usage(Code, Blocks, Bytes, Stored, Replicated);";
 
 impl Storage {
-    pub async fn read(reports: &[Report]) -> anyhow::Result<Storage> {
+    pub(crate) async fn read(reports: &[Report]) -> anyhow::Result<Storage> {
         let mut all = Storage::default();
         for Report { client, .. } in reports.iter().filter(|report| report.status.is_ok()) {
             all.classes.extend(
@@ -71,7 +71,7 @@ impl Storage {
     }
 
     /// What makes the cluster unhealthy.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let outdated = (!self.refused.is_empty()).then(|| {
             format!(
                 "the NameNode runs on an older copy of its data directory, so it refuses {} DataNode(s) and deletes nothing: see `boomfs fsck`",
@@ -83,15 +83,15 @@ impl Storage {
         outdated.into_iter().chain(exposed)
     }
 
-    pub fn has_classes(&self) -> bool {
+    pub(crate) fn has_classes(&self) -> bool {
         !self.classes.is_empty()
     }
 
-    pub fn class(&self, node: NodeId) -> &str {
+    pub(crate) fn class(&self, node: NodeId) -> &str {
         self.classes.get(&node.0).map_or("disk", String::as_str)
     }
 
-    pub fn lines(&self, status: &Status) -> Vec<String> {
+    pub(crate) fn lines(&self, status: &Status) -> Vec<String> {
         let mut hosts = BTreeMap::<&str, Vec<&NodeStatus>>::new();
         for node in &status.nodes {
             hosts.entry(&node.site.host).or_default().push(node);
@@ -134,7 +134,7 @@ impl Storage {
         lines
     }
 
-    pub fn add_to(&self, status: &mut Map<String, Value>) {
+    pub(crate) fn add_to(&self, status: &mut Map<String, Value>) {
         status.insert("storage_classes".to_owned(), json!(self.classes));
         let erasure = json!({
             "codes": self.usage, "degraded": self.degraded, "at_risk": self.at_risk,

@@ -42,7 +42,7 @@ async fn size(client: &Client) -> u64 {
 }
 
 /// What to append to the verdict of `boomfs status`.
-pub async fn of_status(reports: &[Report], lacks_space: bool) -> String {
+pub(crate) async fn of_status(reports: &[Report], lacks_space: bool) -> String {
     let (mut missing, mut lost, mut short, mut bytes) = (0, 0, 0, 0);
     for report in reports {
         let (client, Ok(status)) = (&report.client, &report.status) else {
@@ -85,7 +85,7 @@ pub async fn of_status(reports: &[Report], lacks_space: bool) -> String {
 }
 
 /// Why `boomfs datanode remove` failed with this error, if the trash has a part in it.
-pub async fn of_removal(client: &Client, error: &anyhow::Error) -> Option<String> {
+pub(crate) async fn of_removal(client: &Client, error: &anyhow::Error) -> Option<String> {
     error
         .downcast_ref::<Error>()
         .filter(|error| error.errno() == errno::ENOTEMPTY)?;
@@ -97,7 +97,7 @@ pub async fn of_removal(client: &Client, error: &anyhow::Error) -> Option<String
 }
 
 /// What the trash of these partitions has to do with the blocked drain of a DataNode.
-pub async fn of_drain(partitions: &[&Client], node: u64) -> Option<String> {
+pub(crate) async fn of_drain(partitions: &[&Client], node: u64) -> Option<String> {
     let on_node = format!("count<Block> {{ replica(Block, {node}), block(Block, File)");
     let (mut replicas, mut bytes) = (0, 0);
     for partition in partitions {

@@ -8,7 +8,7 @@ const FAILING: &str = r#"? r(Name) :- view_status(Name, State, Message: Message)
     State == "failed" || State == "current" && Message != "";"#;
 
 /// What `status` says of the views that queries cannot read.
-pub async fn failing(reports: &[Report]) -> anyhow::Result<Option<String>> {
+pub(crate) async fn failing(reports: &[Report]) -> anyhow::Result<Option<String>> {
     let is_root = |report: &&Report| report.partition.number == 0 && report.status.is_ok();
     let Some(root) = reports.iter().find(is_root) else {
         return Ok(None);

@@ -20,7 +20,7 @@ const GROUPS: [(&str, &str); 5] = [
 ];
 
 /// The definition of the command line, with examples in the help of every command.
-pub fn command() -> Command {
+pub(crate) fn command() -> Command {
     with_groups(with_examples(Cli::command(), ""))
 }
 

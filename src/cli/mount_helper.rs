@@ -51,7 +51,7 @@ struct HelperArgs {
 }
 
 /// The arguments of this process, as `boomfs` takes them. `None`: there is nothing to do.
-pub fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
+pub(crate) fn arguments(args: Vec<OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     let name = args.first().and_then(|name| Path::new(name).file_name());
     let name = name.and_then(OsStr::to_str).unwrap_or_default();
     let (mounts, how) = match name {

@@ -12,7 +12,7 @@ use boomfs_wire::NameOrId;
 use serde_json::json;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -92,7 +92,7 @@ fn network(text: &str) -> Result<String, &'static str> {
         .ok_or("must be an IP address or a network such as 10.1.0.0/16")
 }
 
-pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let (Command::Add { cluster, .. }
     | Command::AddGroup { cluster, .. }
     | Command::Proxy { cluster, .. }

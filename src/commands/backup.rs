@@ -21,7 +21,7 @@ const RESTARTS: usize = 2;
 const SYNC_BYTES: usize = 4 << 20;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// The file to write. It is readable only by its owner, and appears once it is complete and verified. Partition
     /// N of a partitioned cluster goes to FILE.N; with --partition, only if FILE is the backup of the root partition
     #[arg(value_name = "FILE")]
@@ -40,7 +40,7 @@ pub struct Args {
 }
 
 /// Backs up each partition, even if another one fails.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     // With --partition, the name depends on the cluster.
     if args.cluster.partition.is_none() {
         files::check_free(&args.file, args.force)?;

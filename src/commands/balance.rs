@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use boomfs_client::Op;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Maximum average bytes per second for all moves together
     #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = parse::bytes)]
     bandwidth: u64,
@@ -30,7 +30,7 @@ pub struct Args {
 }
 
 /// Starts or stops the balancer.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let op = match args.stop {
         true => Op::StopBalancer,
         false => Op::StartBalancer {

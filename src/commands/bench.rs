@@ -14,7 +14,7 @@ use std::time::Duration;
 use workloads::{LARGE_FILE, SMALL_FILES, STOPS, Scratch};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Directory to benchmark, usually in a boomfs mount
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -43,7 +43,7 @@ pub struct Args {
 const EXPIRY: Duration = Duration::from_millis(1100);
 
 /// Runs the benchmark and prints the results.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
     let mut measuring = tokio::task::spawn_blocking(move || measure(&args));
     tokio::select! {

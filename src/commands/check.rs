@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Overlog programs to check; include paths are relative to the including file
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -64,7 +64,7 @@ fn seal(text: &str) -> Result<(String, String), String> {
 }
 
 /// Checks each file as a separate program, and prints all errors and warnings on stderr.
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for file in &args.files {
         tally.take(check(file, args));

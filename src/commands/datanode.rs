@@ -16,7 +16,7 @@ use server::Run;
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     admin: Option<Admin>,
     #[command(flatten)]
@@ -56,7 +56,7 @@ enum Admin {
 }
 
 /// Runs a subcommand, or serves until a signal arrives.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (
             Some(Admin::Remove {

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     /// Fault to inject; see --list
@@ -186,7 +186,7 @@ fn scenario(name: &str) -> Result<Choice, String> {
 }
 
 /// Runs the drill. Fails if the cluster does not recover or a check finds a violation.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(Command::Init(args)) = args.command {
         return init::run(args).await;
     }

@@ -27,7 +27,7 @@ use clap::Subcommand;
 use tree::Tree;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// For read-only commands: accept an answer from any NameNode, which may be behind the leader
@@ -70,7 +70,7 @@ enum Command {
 }
 
 /// Runs a subcommand. An error on one path does not stop the remaining paths.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let caller = host::caller()?;
     let client = match &args.command {
         // Reads need no session, and therefore no log entry.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Check only this file or directory tree. Symbolic links are not followed
     #[arg(value_name = "PATH", default_value = "/")]
     path: RemotePath,
@@ -35,7 +35,7 @@ struct Finding {
 }
 
 /// Checks the cluster. Fails if it is damaged.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::observe(&args.cluster, "fsck", false).await?;
     let checked = check(&client, &args).await;
     let (damage, warnings) = connection::close(&client, checked).await?;

@@ -10,7 +10,7 @@ use boomfs_io::keyring;
 use boomfs_wire::role;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Address for both Hadoop RPC and block data, as host or host:port; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9000", value_parser = hdfs::address)]
     listen: String,
@@ -37,7 +37,7 @@ pub struct Args {
 }
 
 /// Serves until a signal arrives.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let auth = args
         .security
         .check(&args.listen, discovery::is_insecure(&args.cluster)?)?;

@@ -17,7 +17,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -107,7 +107,7 @@ const FILES: [&str; 5] = [
     "webhdfs.token",
 ];
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let (Command::Config(Configure { cluster, .. }) | Command::Revoke { cluster, .. }) =
         &args.command;
     let client = connection::connect(cluster, "hdfs").await?;

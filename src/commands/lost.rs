@@ -9,7 +9,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print one JSON object per lost range
@@ -25,7 +25,7 @@ pub struct Args {
 struct LostRange(u64, u64, u64, u64, i64, bool);
 
 /// Lists or acknowledges lost ranges.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if args.forget.is_empty() {
         let client = connection::observe(&args.cluster, "lost", false).await?;
         return connection::close(&client, list(&client, args.json).await).await;

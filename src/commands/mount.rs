@@ -13,7 +13,7 @@ mod stats;
 mod supervisor;
 mod worker;
 
-pub use args::Args;
+pub(crate) use args::Args;
 
 use crate::host::mountpoint;
 use crate::{log, memory};
@@ -21,7 +21,7 @@ use anyhow::Context;
 use tokio::runtime::Builder;
 
 /// Runs the command. The process must not have any other thread yet.
-pub fn run(args: &Args, verbose: u8) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args, verbose: u8) -> anyhow::Result<()> {
     if args.is_remount() {
         mountpoint::options(&args.options)?;
         let flags = mountpoint::flags(&args.options);

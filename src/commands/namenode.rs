@@ -24,7 +24,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     admin: Option<Admin>,
     #[command(flatten)]
@@ -140,7 +140,7 @@ enum Admin {
 }
 
 /// Runs a subcommand, or serves until a signal arrives.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     match (args.admin, args.run) {
         (Some(admin), _) => administer(admin).await,
         (None, Some(run)) => {
@@ -263,7 +263,7 @@ async fn administer(admin: Admin) -> anyhow::Result<()> {
         }
         Admin::Renew { data, file } => {
             let own = credentials::reissue(&data, &std::path::absolute(file)?)?;
-            let (role, number) = (&own.badge().part, own.badge().number);
+            let (role, number) = (&own.badge().role, own.badge().number);
             let until = output::time(i64::try_from(own.expiry()?.as_nanos()).unwrap_or(i64::MAX));
             return output::line(&format!(
                 "{role} certificate {number} is valid until {until} UTC"

@@ -12,7 +12,7 @@ use boomfs_observer::{Config, Error, Observer};
 #[command(
     after_help = "All running observers of a cluster share the work and the memory. See docs/VIEWS.md."
 )]
-pub struct Args {
+pub(crate) struct Args {
     /// Address for clients and other observers, as host:port; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse::host_and_port)]
     listen: String,
@@ -32,7 +32,7 @@ pub struct Args {
 }
 
 /// Serves until a signal arrives.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let io = credentials::observer_io(&args.cluster).await?;

@@ -13,7 +13,7 @@ use boomfs_client::Client;
 use serde_json::json;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -48,7 +48,7 @@ enum Command {
     },
 }
 
-pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let client = match &command {
         Command::Add { cluster, .. } => connection::connect(cluster, "partition").await?,
         Command::Remove(args) => connection::connect(&args.cluster, "partition").await?,

@@ -25,7 +25,7 @@ const MAX_TEXT: usize = 32 << 10;
 const DEFAULT_INTERVAL_NS: u64 = 5_000_000_000;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -161,7 +161,7 @@ impl fmt::Display for Summary {
     }
 }
 
-pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let (Command::Add(Add { common, .. })
     | Command::List { common }
     | Command::Remove { common, .. }

@@ -25,7 +25,7 @@ const MAX_SCRIPT_MIB: u64 = 64;
 #[command(
     after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query describes the whole tree, as a mount shows it."
 )]
-pub struct Args {
+pub(crate) struct Args {
     /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or
     /// read a script from stdin
     #[arg(value_name = "QUERY")]
@@ -130,7 +130,7 @@ impl Args {
     }
 }
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let script = args.script()?;
     // Only the leader knows the observers.
     let stale = args.stale && !args.observer;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Directory whose quota to set, as a path in the cluster; omit it to list all quotas
     #[arg(value_name = "PATH")]
     path: Option<RemotePath>,
@@ -36,7 +36,7 @@ pub struct Args {
 struct Quota(u64, u64, u64, u64, u64);
 
 /// Sets one quota or lists all.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let Some(path) = &args.path else {
         let client = connection::observe(&args.cluster, "quota", false).await?;
         return connection::close(&client, list(&client, args.json).await).await;

@@ -13,7 +13,7 @@ use boomfs_namenode::store::DataDir;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Data directory of the stopped survivor. The other NameNodes of the cluster can never rejoin with their data
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
@@ -26,7 +26,7 @@ pub struct Args {
 }
 
 /// Makes a surviving NameNode the only member of its cluster.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let io = Io::real();
     let shown = args.data.display();
     ensure!(

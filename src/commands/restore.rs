@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     review: Option<review::Command>,
     #[command(flatten)]
@@ -50,7 +50,7 @@ struct Restore {
 }
 
 /// Restores a backup, or reviews a restore.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     match (args.review, args.restore) {
         (Some(command), _) => review::run(command).await,
         (None, Some(args)) => restore(args).await,

@@ -5,7 +5,7 @@ use crate::options::ClusterOptions;
 use crate::{connection, credentials, host, output};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Certificate ID: the name of its file in the holder's ~/.config/boomfs
     #[arg(value_name = "NUMBER", value_parser = certificate_id)]
     number: u64,
@@ -18,7 +18,7 @@ fn certificate_id(text: &str) -> Result<u64, std::num::ParseIntError> {
 }
 
 /// Revokes a certificate.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::connect(&args.cluster, "revoke").await?;
     let done = client.revoke(&host::caller()?, args.number).await;
     let message = format!("certificate {} was revoked", args.number);

@@ -16,7 +16,7 @@ const HOUR_NS: u64 = 3600 * 1_000_000_000;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "A snapshot is read under DIR/.snapshot/NAME. See docs/SNAPSHOTS.md.")]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -85,7 +85,7 @@ struct ScheduleArgs {
 }
 
 /// Runs a subcommand.
-pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(Args { command }: Args) -> anyhow::Result<()> {
     let client = match &command {
         Command::List(In { cluster, .. }) | Command::Diff(In { cluster, .. }) => {
             connection::observe(cluster, "snapshot", false).await?

@@ -12,7 +12,7 @@ use boomfs_client::{Impairment, NameNodeStatus, NodeId, NodeStatus, Status};
 use serde_json::{Value, json};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print one JSON object
@@ -24,7 +24,7 @@ pub struct Args {
 }
 
 /// Prints the cluster status.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::observe(&args.cluster, "status", args.stale).await?;
     let reports = partitions::reports(&client).await?;
     let status = total(&reports)?;

@@ -12,7 +12,7 @@ use boomfs_wire::{AllowedUsers, Caller, Ino, Limits, role};
 use std::time::Duration;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Role of the new certificate: datanode or namenode for a server, mount for a client trusted to act as any user,
     /// gateway for an HDFS gateway, observer for an observer,
     /// guest for a restricted mount with root squash, user for a single user, admin for full control
@@ -44,7 +44,7 @@ pub struct Args {
 }
 
 /// Creates a join token and prints it.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     check(&args).map_err(usage)?;
     let io = credentials::client_io(&args.cluster).await?;
     let authority = credentials::authority(&io, &args.cluster).await?;
@@ -139,7 +139,7 @@ async fn make(
         .make_token(&caller, &secret, &args.role, args.ttl, limits)
         .await?;
     Ok(Token {
-        part: args.role.clone(),
+        role: args.role.clone(),
         secret,
         authority,
     })

@@ -22,7 +22,7 @@ const DEFAULT_KEEP: Duration = Duration::from_hours(24);
 const DEFAULT_MIN_FREE: u32 = 5;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -74,7 +74,7 @@ enum Command {
     },
 }
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = match &args.command {
         Command::Status { cluster, .. } | Command::Ls { cluster, .. } => {
             connection::observe(cluster, "trash", false).await?

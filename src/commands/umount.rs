@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Mount point
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -23,7 +23,7 @@ pub struct Args {
 }
 
 /// Unmounts the filesystem.
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let dir = &args.dir;
     let is_dead = || {
         matches!(

@@ -40,7 +40,7 @@ const RESERVE: u64 = 64 << 20;
 const CONSOLE: &str = "127.0.0.1:8420";
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Mount point; created if missing, but its parent must exist
     #[arg(long, value_name = "DIR")]
     mount: PathBuf,
@@ -92,7 +92,7 @@ pub struct Args {
 }
 
 /// Runs the cluster until a signal arrives or it is unmounted. If a component fails to start, the others are stopped.
-pub async fn run(mut args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(mut args: Args) -> anyhow::Result<()> {
     let options = mountpoint::options(&args.options)?;
     hdfs_auth(&args)?;
     let mut signals = Signals::install()?;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
 }
@@ -83,7 +83,7 @@ const QUERY: &str = "? status(State, Level, Next, Nodes, Reports) :- upgrade_sta
 
 type Row = (String, u32, u32, Vec<(u64, String)>, Vec<(u64, Release)>);
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let (client, options) = match &args.action {
         Action::Status(options) => (
             connection::observe(&options.cluster, "upgrade", false).await?,

@@ -23,7 +23,7 @@ const STATUS: &str = "? view_status(Name, State, Rows, Bytes, Budget, Message);"
 #[command(
     after_help = "Observers maintain the views, and `boomfs query` reads them by name. See docs/VIEWS.md."
 )]
-pub struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
 }
@@ -85,7 +85,7 @@ struct Status {
     message: String,
 }
 
-pub async fn run(Args { command }: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(Args { command }: Args) -> anyhow::Result<()> {
     match command {
         Command::Create(args) => {
             let text = program(&args)?;

@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 const SECTIONS: [&str; 5] = ["namenode", "datanode", "mount", "gateway", "observer"];
 
 /// The file in `BOOMFS_CONFIG`, or with `search` the first that exists in the standard locations.
-pub fn locate(search: bool) -> Option<PathBuf> {
+pub(crate) fn locate(search: bool) -> Option<PathBuf> {
     match boomfs_io::text::variable("BOOMFS_CONFIG") {
         Some(path) => (!path.is_empty()).then(|| path.into()),
         None => [keyring::default_dir(), "/etc/boomfs".into()]
@@ -22,7 +22,7 @@ pub fn locate(search: bool) -> Option<PathBuf> {
 }
 
 /// Reads and validates all settings. Those of sections come first, because they override top-level keys.
-pub fn read(root: &Command, path: &Path) -> anyhow::Result<Vec<Setting>> {
+pub(crate) fn read(root: &Command, path: &Path) -> anyhow::Result<Vec<Setting>> {
     let shown = path.display();
     let text = boomfs_io::text::read(path)
         .map_err(|why| usage(format!("cannot read configuration file {shown}: {why}")))?;

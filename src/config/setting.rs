@@ -26,7 +26,7 @@ const NOT_CONFIGURABLE: [&str; 14] = [
 ];
 
 /// An option with a valid value.
-pub struct Setting {
+pub(crate) struct Setting {
     /// The section of the file; `None` for top-level keys and the environment.
     pub section: Option<String>,
     /// The value as written on a command line, or several for an option that is repeated.
@@ -38,7 +38,7 @@ pub struct Setting {
 
 impl Setting {
     /// Parses an option of the command `section`, or else a connection option. Relative paths start at `base`.
-    pub fn parse(
+    pub(crate) fn parse(
         section: Option<&Command>,
         key: &str,
         values: &[String],
@@ -70,12 +70,12 @@ impl Setting {
     }
 
     /// The clap ID of the option.
-    pub fn id(&self) -> &str {
+    pub(crate) fn id(&self) -> &str {
         self.arg.get_id().as_str()
     }
 
     /// The equivalent command-line arguments.
-    pub fn arguments(&self) -> impl Iterator<Item = OsString> {
+    pub(crate) fn arguments(&self) -> impl Iterator<Item = OsString> {
         self.values.iter().filter_map(|value| self.argument(value))
     }
 

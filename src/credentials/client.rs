@@ -38,12 +38,12 @@ fn admin_credentials(data: &Path) -> anyhow::Result<Option<Credentials>> {
 }
 
 /// An [`Io`] with the user's certificates and that of `--data`. Redeems a join token if needed.
-pub async fn client_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
+pub(crate) async fn client_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
     client_io_as(cluster, role::MOUNT).await
 }
 
 /// Like [`client_io`], for a client that needs a certificate for `role`.
-pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Result<Io> {
+pub(crate) async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Result<Io> {
     let io = Io::real();
     if discovery::is_insecure(cluster)? {
         return Ok(io);
@@ -96,17 +96,17 @@ pub async fn client_io_as(cluster: &ClusterOptions, role: &str) -> anyhow::Resul
 }
 
 /// An [`Io`] with an observer's certificate. A join token or an administrator's certificate obtains one, which is stored.
-pub async fn observer_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
+pub(crate) async fn observer_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
     let io = client_io_as(cluster, role::OBSERVER).await?;
     let first = io.badges().into_iter().next();
-    if first.is_none_or(|first| first.part == role::OBSERVER && cluster.auth.token.is_some()) {
+    if first.is_none_or(|first| first.role == role::OBSERVER && cluster.auth.token.is_some()) {
         return Ok(io);
     }
     let (authority, dir) = (authority(&io, cluster).await?, keyring::default_dir());
     let mut stored = keyring::read_all(&dir)?;
     stored.retain(|own| {
         Some(own.authority()) == authority
-            && own.badge().part == role::OBSERVER
+            && own.badge().role == role::OBSERVER
             && is_valid(&io, own)
     });
     // An earlier one may have been revoked.
@@ -114,7 +114,7 @@ pub async fn observer_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
         return io_with(&io, &[newest]);
     }
     let principal = Principal {
-        part: role::OBSERVER.to_owned(),
+        role: role::OBSERVER.to_owned(),
         number: random_id(&io),
     };
     keyring::prepare(&keyring_file(&dir, &principal))?;
@@ -127,7 +127,10 @@ pub async fn observer_io(cluster: &ClusterOptions) -> anyhow::Result<Io> {
 }
 
 /// The fingerprint of the cluster's CA; `None` without authentication.
-pub async fn authority(io: &Io, cluster: &ClusterOptions) -> anyhow::Result<Option<Fingerprint>> {
+pub(crate) async fn authority(
+    io: &Io,
+    cluster: &ClusterOptions,
+) -> anyhow::Result<Option<Fingerprint>> {
     let (mut silent, mut denied) = (Vec::new(), Ok(()));
     for addr in discovery::namenodes(cluster)? {
         match io.connect(&addr, role::NAMENODE, cluster.timeout).await {
@@ -154,10 +157,10 @@ async fn redeem_token(
     ensure!(
         !token.is_for_node(),
         "the token is for a {}, not a client; create a client token with `boomfs token mount`",
-        token.part
+        token.role
     );
     let principal = Principal {
-        part: token.part.clone(),
+        role: token.role.clone(),
         number: token.number(),
     };
     keyring::prepare(&keyring_file(&keyring::default_dir(), &principal))?;

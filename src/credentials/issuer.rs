@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Issues certificates with direct access to the cluster's CA key.
-pub struct Issuer {
+pub(crate) struct Issuer {
     io: Io,
     /// `None` in insecure mode.
     authority: Option<Authority>,
@@ -19,7 +19,7 @@ pub struct Issuer {
 impl Issuer {
     /// Loads the CA from a NameNode's data directory, or creates one if the directory is new. Fails if `insecure` does
     /// not match how the cluster was created.
-    pub fn open(data: &Path, insecure: bool) -> anyhow::Result<Issuer> {
+    pub(crate) fn open(data: &Path, insecure: bool) -> anyhow::Result<Issuer> {
         let io = Io::real();
         let path = data.join(AUTHORITY);
         let authority = if insecure {
@@ -50,11 +50,11 @@ impl Issuer {
     }
 
     /// An [`Io`] with the certificate of the node in `data`, issued if needed.
-    pub fn member(&self, data: &Path, part: &str) -> anyhow::Result<Io> {
+    pub(crate) fn member(&self, data: &Path, role: &str) -> anyhow::Result<Io> {
         let Some(authority) = &self.authority else {
             return Ok(self.io.clone());
         };
-        if part == role::NAMENODE {
+        if role == role::NAMENODE {
             // Written only if it differs, so that a restart needs no free space.
             let (path, pem) = (data.join(AUTHORITY), authority.to_pem());
             if !std::fs::read(&path).is_ok_and(|stored| stored == pem.as_bytes()) {
@@ -63,24 +63,24 @@ impl Issuer {
         }
         io_with(
             &self.io,
-            &[self.credentials(authority, &data.join(CERTIFICATE), part)?],
+            &[self.credentials(authority, &data.join(CERTIFICATE), role)?],
         )
     }
 
     /// An [`Io`] with a new certificate that is not stored.
-    pub fn temporary(&self, part: &str) -> anyhow::Result<Io> {
+    pub(crate) fn temporary(&self, role: &str) -> anyhow::Result<Io> {
         let Some(authority) = &self.authority else {
             return Ok(self.io.clone());
         };
         let principal = Principal {
-            part: part.to_owned(),
+            role: role.to_owned(),
             number: random_id(&self.io),
         };
         io_with(&self.io, &[authority.credentials(&self.io, &principal)?])
     }
 
     /// An [`Io`] with the administrator's certificate in `path`, issued if needed.
-    pub fn client_io(&self, path: &Path) -> anyhow::Result<Io> {
+    pub(crate) fn client_io(&self, path: &Path) -> anyhow::Result<Io> {
         match self.admin(path)? {
             Some(own) => io_with(&self.io, &[own]),
             None => Ok(self.io.clone()),
@@ -96,12 +96,12 @@ impl Issuer {
     }
 
     /// Issues an administrator's certificate and stores it in the user's keyring.
-    pub fn keep(&self) -> anyhow::Result<()> {
+    pub(crate) fn keep(&self) -> anyhow::Result<()> {
         let Some(authority) = &self.authority else {
             return Ok(());
         };
         let principal = Principal {
-            part: role::ADMIN.to_owned(),
+            role: role::ADMIN.to_owned(),
             number: random_id(&self.io),
         };
         store(
@@ -115,14 +115,14 @@ impl Issuer {
         &self,
         authority: &Authority,
         path: &Path,
-        part: &str,
+        role: &str,
     ) -> anyhow::Result<Credentials> {
-        let known = keyring::read(path)?.filter(|known| known.badge().part == part);
+        let known = keyring::read(path)?.filter(|known| known.badge().role == role);
         let principal = match known {
             Some(known) if known.are_good_for(&self.io, RENEW_BELOW)? => return Ok(known),
             Some(old) => old.badge().clone(),
             None => Principal {
-                part: part.to_owned(),
+                role: role.to_owned(),
                 number: random_id(&self.io),
             },
         };
@@ -133,7 +133,7 @@ impl Issuer {
 }
 
 /// Reads a CA from a PEM file.
-pub fn read_authority(path: &Path) -> anyhow::Result<Authority> {
+pub(crate) fn read_authority(path: &Path) -> anyhow::Result<Authority> {
     let authority = std::fs::read(path).and_then(|text| Authority::from_pem(&text));
     authority.with_context(|| format!("cannot read {}", path.display()))
 }
@@ -143,7 +143,7 @@ pub fn read_authority(path: &Path) -> anyhow::Result<Authority> {
 ///
 /// # Errors
 /// A file cannot be read or written, or this authority did not issue the certificate.
-pub fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
+pub(crate) fn reissue(data: &Path, file: &Path) -> anyhow::Result<Credentials> {
     let authority = read_authority(&data.join(AUTHORITY))?;
     let shown = file.display();
     let old = keyring::read(file)?.with_context(|| format!("{shown} does not exist"))?;

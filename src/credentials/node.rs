@@ -11,9 +11,9 @@ use boomfs_wire::role;
 use std::path::{Path, PathBuf};
 
 /// An [`Io`] with the certificate of a NameNode or DataNode. A new node requests its certificate first.
-pub async fn node_io(
+pub(crate) async fn node_io(
     data: &Path,
-    part: &str,
+    role: &str,
     namenodes: &[String],
     auth: &AuthOptions,
 ) -> anyhow::Result<Io> {
@@ -29,7 +29,7 @@ pub async fn node_io(
         if let Some(token) = &auth.token {
             ensure!(
                 token.authority == own.authority() && !namenodes.is_empty(),
-                "this {part} already has a certificate and cannot use up the token, which other users can read; omit --token"
+                "this {role} already has a certificate and cannot use up the token, which other users can read; omit --token"
             );
             spend_token(namenodes, token);
         }
@@ -50,22 +50,22 @@ pub async fn node_io(
     let token = match &auth.token {
         Some(token) => Some(token.clone()),
         // If a certificate is available, ignore a token that is meant for another role.
-        None => token::from_environment()?.filter(|token| known.is_empty() || token.part == part),
+        None => token::from_environment()?.filter(|token| known.is_empty() || token.role == role),
     };
     if token.is_none() && known.is_empty() {
         bail!(
-            "this {part} has no certificate; have an administrator run `boomfs token {part} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
+            "this {role} has no certificate; have an administrator run `boomfs token {role} --namenodes {}`, then repeat this command with --token; for a cluster without authentication, pass --insecure",
             namenodes.join(",")
         );
     }
-    if let Some(token) = token.as_ref().filter(|token| token.part != part) {
+    if let Some(token) = token.as_ref().filter(|token| token.role != role) {
         bail!(
-            "the token is for role {}, not {part}; create one with `boomfs token {part}`",
-            token.part
+            "the token is for role {}, not {role}; create one with `boomfs token {role}`",
+            token.role
         );
     }
     let principal = Principal {
-        part: part.to_owned(),
+        role: role.to_owned(),
         number: random_id(&io),
     };
     keyring::prepare(&path)?;
@@ -78,7 +78,7 @@ pub async fn node_io(
 }
 
 /// Obtains the certificate of a new disk. A token that one of `disks` has used is presented with that disk's certificate.
-pub async fn enroll_disk(
+pub(crate) async fn enroll_disk(
     data: &Path,
     disks: &[PathBuf],
     namenodes: &[String],
@@ -98,7 +98,7 @@ pub async fn enroll_disk(
         .filter_map(|disk| keyring::read(&disk.join(CERTIFICATE)).ok()?)
     {
         let principal = Principal {
-            part: role::DATANODE.to_owned(),
+            role: role::DATANODE.to_owned(),
             number: random_id(&io),
         };
         let asker = io_with(&io, &[sibling])?;

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Spawns a task that checks daily whether the certificates need renewal. `namenodes` returns the current addresses.
-pub fn spawn_renewal(
+pub(crate) fn spawn_renewal(
     io: &Io,
     files: Vec<PathBuf>,
     namenodes: impl Fn() -> Vec<String> + Send + 'static,
@@ -40,12 +40,12 @@ pub fn spawn_renewal(
 }
 
 /// Addresses for [`spawn_renewal`] that never change.
-pub fn fixed_addresses(namenodes: Vec<String>) -> impl Fn() -> Vec<String> + Send {
+pub(crate) fn fixed_addresses(namenodes: Vec<String>) -> impl Fn() -> Vec<String> + Send {
     move || namenodes.clone()
 }
 
 /// Renews the user's certificates if they are due, since no daemon may be doing so. A failure is only a warning.
-pub async fn renew_if_due(io: &Io, cluster: &ClusterOptions) {
+pub(crate) async fn renew_if_due(io: &Io, cluster: &ClusterOptions) {
     let renewing = async {
         renew(
             io,

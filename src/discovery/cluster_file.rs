@@ -8,13 +8,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Name of the cluster file.
-pub const CLUSTER_FILE: &str = "cluster.json";
+pub(crate) const CLUSTER_FILE: &str = "cluster.json";
 /// The newest format of the cluster file.
 const FORMAT: u32 = 1;
 
 /// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterFile {
+pub(crate) struct ClusterFile {
     /// Format of this file.
     pub format: u32,
     /// `host:port` of each NameNode.
@@ -32,7 +32,11 @@ pub struct ClusterFile {
 
 impl ClusterFile {
     /// The contents in the current format, without a mount point or process ID.
-    pub fn new(namenodes: Vec<String>, datanodes: Vec<String>, insecure: bool) -> ClusterFile {
+    pub(crate) fn new(
+        namenodes: Vec<String>,
+        datanodes: Vec<String>,
+        insecure: bool,
+    ) -> ClusterFile {
         ClusterFile {
             format: FORMAT,
             namenodes,
@@ -44,7 +48,7 @@ impl ClusterFile {
     }
 
     /// Reads the cluster file of a data directory, if it has one.
-    pub fn read(data: &Path) -> anyhow::Result<Option<ClusterFile>> {
+    pub(crate) fn read(data: &Path) -> anyhow::Result<Option<ClusterFile>> {
         let path = data.join(CLUSTER_FILE);
         let text = match boomfs_io::text::read(&path) {
             Ok(text) => text,
@@ -74,7 +78,7 @@ impl ClusterFile {
     }
 
     /// Replaces the cluster file of a data directory atomically.
-    pub async fn write(&self, io: &Io, data: &Path) -> anyhow::Result<()> {
+    pub(crate) async fn write(&self, io: &Io, data: &Path) -> anyhow::Result<()> {
         let path = data.join(CLUSTER_FILE);
         let mut text = serde_json::to_vec_pretty(self)?;
         // Padded to one sector, so that it can be overwritten in place when the disk is full.
@@ -86,7 +90,7 @@ impl ClusterFile {
     }
 
     /// Whether the process that wrote the file is known to have exited.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         let Some(pid) = self.pid else { return true };
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
         pid.is_none_or(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH))

@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(60);
 const REMOTE: [u32; 5] = [0x6573_5546, 0x6969, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
 
 /// The directory for the journals of this user's mounts. It is on a local filesystem, and not below `mount`.
-pub fn default_root(mount: &Path) -> PathBuf {
+pub(crate) fn default_root(mount: &Path) -> PathBuf {
     let named = |name| std::env::var_os(name).map(PathBuf::from);
     let state = named("XDG_STATE_HOME").filter(|path| path.is_absolute());
     let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
@@ -75,7 +75,7 @@ fn share(path: &Path) -> io::Result<File> {
 }
 
 /// The directory of one mount's journal, locked.
-pub struct JournalDir {
+pub(crate) struct JournalDir {
     path: PathBuf,
     /// Empty for as long as the directory cannot be made. Calls then wait for the cluster.
     _lock: Arc<OnceLock<File>>,
@@ -83,7 +83,7 @@ pub struct JournalDir {
 
 impl JournalDir {
     /// Makes a new directory under `root`.
-    pub fn create(root: &Path, mount: &Path) -> anyhow::Result<JournalDir> {
+    pub(crate) fn create(root: &Path, mount: &Path) -> anyhow::Result<JournalDir> {
         let path = std::path::absolute(root)?.join(format!("{:016x}", Io::real().random_u64()));
         let joined = match path.starts_with(mount) {
             true => Err(io::Error::other("it is below the mount point")),
@@ -96,7 +96,7 @@ impl JournalDir {
     }
 
     /// Shares the directory of a running mount. On a full or read-only disk, it is made once that is possible.
-    pub fn join(path: &Path) -> io::Result<JournalDir> {
+    pub(crate) fn join(path: &Path) -> io::Result<JournalDir> {
         use ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         let (path, _lock) = (path.to_owned(), Arc::<OnceLock<File>>::default());
         match share(&path) {
@@ -131,12 +131,16 @@ impl JournalDir {
     }
 
     /// Where it is.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Connects the mount's client, which continues where an earlier process of this mount has stopped.
-    pub async fn connect(&self, io: &Io, config: Config) -> Result<Client, boomfs_client::Error> {
+    pub(crate) async fn connect(
+        &self,
+        io: &Io,
+        config: Config,
+    ) -> Result<Client, boomfs_client::Error> {
         let journal = open(io, &self.path).await?;
         let client = Client::with_journal(io.clone(), config, journal, true).await?;
         let path = self.path.join(OWNER);
@@ -149,7 +153,7 @@ impl JournalDir {
     }
 
     /// Removes the directory if its client has closed an empty journal.
-    pub fn remove_if_empty(&self) {
+    pub(crate) fn remove_if_empty(&self) {
         let is_empty = fs::read_dir(&self.path).is_ok_and(|mut entries| {
             entries.all(|one| one.is_ok_and(|one| one.file_name() == OWNER))
         });
@@ -163,7 +167,7 @@ impl JournalDir {
 
     /// Delivers the journals that other mounts of this cluster have left beside this one, now and as long as the
     /// process runs. The future completes once the present ones are delivered, or make no progress.
-    pub fn deliver_others(
+    pub(crate) fn deliver_others(
         &self,
         client: &Client,
         config: Config,
@@ -200,8 +204,8 @@ fn owner(client: &Client) -> String {
     let badges = client.io().0.badges();
     let limited = badges
         .iter()
-        .filter(|badge| role::LIMITED.contains(&badge.part.as_str()));
-    let holders = limited.map(|badge| format!("{} {}\n", badge.part, badge.number));
+        .filter(|badge| role::LIMITED.contains(&badge.role.as_str()));
+    let holders = limited.map(|badge| format!("{} {}\n", badge.role, badge.number));
     format!("{}\n{}", client.cluster(), String::from_iter(holders))
 }
 

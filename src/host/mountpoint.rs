@@ -43,7 +43,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks the mount point, which may hold a dead mount, and creates it if only its last component is missing.
-pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
     let missing =
         std::fs::symlink_metadata(path).is_err_and(|why| why.kind() == ErrorKind::NotFound);
     let has_parent = path
@@ -58,12 +58,12 @@ pub fn prepare(path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Whether the arguments of `-o` include `remount`.
-pub fn is_remount(words: &[String]) -> bool {
+pub(crate) fn is_remount(words: &[String]) -> bool {
     split(words).iter().any(|word| word == REMOUNT)
 }
 
 /// Checks that the root of a new mount can be opened through the kernel.
-pub async fn probe(path: &Path) -> anyhow::Result<()> {
+pub(crate) async fn probe(path: &Path) -> anyhow::Result<()> {
     let place = path.to_owned();
     // On a separate thread, which is abandoned if the call hangs.
     let looking = tokio::task::spawn_blocking(move || std::fs::read_dir(place).map(|_| ()));
@@ -84,7 +84,7 @@ pub async fn probe(path: &Path) -> anyhow::Result<()> {
 }
 
 /// Closes the client of a mount that has ended. It always gives up eventually, so that the process exits.
-pub async fn close(client: &Client) -> anyhow::Result<()> {
+pub(crate) async fn close(client: &Client) -> anyhow::Result<()> {
     let limit = match client.io().1 {
         Duration::MAX => CLOSE_TIMEOUT,
         soft => soft.saturating_add(CLOSE_TIMEOUT),
@@ -96,7 +96,7 @@ pub async fn close(client: &Client) -> anyhow::Result<()> {
 }
 
 /// The directory that `-o journal=DIR` names.
-pub fn journal_root(lists: &[String]) -> Option<PathBuf> {
+pub(crate) fn journal_root(lists: &[String]) -> Option<PathBuf> {
     let words = split(lists);
     let named = words
         .iter()
@@ -106,7 +106,7 @@ pub fn journal_root(lists: &[String]) -> Option<PathBuf> {
 }
 
 /// Splits the arguments of `-o` at commas, except after a backslash or between double quotes.
-pub fn split(lists: &[String]) -> Vec<String> {
+pub(crate) fn split(lists: &[String]) -> Vec<String> {
     let mut words = Vec::new();
     for list in lists {
         let paired = list.matches('"').count().is_multiple_of(2);
@@ -121,18 +121,18 @@ pub fn split(lists: &[String]) -> Vec<String> {
 }
 
 /// Whether an option is addressed to mount(8) or to another program that reads /etc/fstab.
-pub fn is_for_others(word: &str) -> bool {
+pub(crate) fn is_for_others(word: &str) -> bool {
     let name = word.split('=').next().unwrap_or(word);
     FOR_OTHERS.contains(&name) || name.starts_with("x-") || name.starts_with("X-")
 }
 
 /// Whether [`options`] accepts a word.
-pub fn is_known(word: &str) -> bool {
+pub(crate) fn is_known(word: &str) -> bool {
     set(&mut Options::default(), word).is_some()
 }
 
 /// The generic options among the arguments of `-o`.
-pub fn flags(lists: &[String]) -> Flags {
+pub(crate) fn flags(lists: &[String]) -> Flags {
     let mut flags = Flags::default();
     for word in split(lists) {
         flags.add(&word);
@@ -141,7 +141,7 @@ pub fn flags(lists: &[String]) -> Flags {
 }
 
 /// Parses the arguments of `-o`.
-pub fn options(lists: &[String]) -> anyhow::Result<Options> {
+pub(crate) fn options(lists: &[String]) -> anyhow::Result<Options> {
     let mut options = Options::default();
     for word in split(lists) {
         let wrong = || {

@@ -12,18 +12,18 @@ use std::path::Path;
 
 /// The UID and GID for new files. `None` if they keep those of this process.
 #[derive(Clone, Copy)]
-pub struct Owner(Option<(u32, u32)>);
+pub(crate) struct Owner(Option<(u32, u32)>);
 
 impl Owner {
     /// The owner of a file.
-    pub fn of_file(path: &Path) -> Owner {
+    pub(crate) fn of_file(path: &Path) -> Owner {
         let other = path.metadata().ok();
         let other = other.filter(|other| geteuid().is_root() && other.uid() != 0);
         Owner(other.map(|other| (other.uid(), other.gid())))
     }
 
     /// The owner of the node in a data directory, or else of the directory or its nearest existing ancestor.
-    pub fn of_directory(data: &Path) -> Owner {
+    pub(crate) fn of_directory(data: &Path) -> Owner {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         let nearest = data.ancestors().find(|dir| dir.exists());
         let of_directory = nearest.and_then(|dir| Owner::of_file(dir).0);
@@ -31,7 +31,7 @@ impl Owner {
     }
 
     /// Creates a directory and its missing ancestors for this owner, durably.
-    pub fn create_dir_all(self, dir: &Path) -> anyhow::Result<()> {
+    pub(crate) fn create_dir_all(self, dir: &Path) -> anyhow::Result<()> {
         let dir = std::path::absolute(dir)?;
         let Some(top) = dir.ancestors().take_while(|dir| !dir.exists()).last() else {
             return Ok(());
@@ -47,7 +47,7 @@ impl Owner {
     }
 
     /// Hands over the files of root at and below `path`, if it exists.
-    pub fn give(self, path: &Path) -> anyhow::Result<()> {
+    pub(crate) fn give(self, path: &Path) -> anyhow::Result<()> {
         let Some((uid, gid)) = self.0 else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 const DUPLICATE: Duration = Duration::from_secs(1);
 
 /// Handlers for the termination signals. Once installed, the signals no longer kill the process.
-pub struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     /// `None` if SIGHUP was ignored at startup.
@@ -19,7 +19,7 @@ pub struct Signals {
 
 impl Signals {
     /// Installs the handlers. An ignored SIGHUP, as under `nohup`, stays ignored.
-    pub fn install() -> anyhow::Result<Signals> {
+    pub(crate) fn install() -> anyhow::Result<Signals> {
         let take = |kind| signal(kind).context("cannot install signal handlers");
         // With a handler, which stays installed, a log that reaches RLIMIT_FSIZE gets EFBIG and the process survives.
         drop(take(SignalKind::from_raw(
@@ -35,7 +35,7 @@ impl Signals {
     }
 
     /// Waits for a signal and returns its name.
-    pub async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         let Signals {
             interrupt,
             terminate,
@@ -59,7 +59,7 @@ impl Signals {
     }
 
     /// Waits for a deliberate second request to stop. SIGHUP never counts: it follows SIGTERM in a system shutdown.
-    pub async fn repeated(&mut self) -> &'static str {
+    pub(crate) async fn repeated(&mut self) -> &'static str {
         loop {
             let name = self.next().await;
             if name != "SIGHUP" && self.first.is_some_and(|first| first.elapsed() >= DUPLICATE) {

@@ -11,14 +11,14 @@ use std::ffi::CString;
 use std::sync::Arc;
 
 /// Resolves a user name or numeric UID.
-pub fn uid(name: &str) -> anyhow::Result<u32> {
+pub(crate) fn uid(name: &str) -> anyhow::Result<u32> {
     id("user", name, || {
         Ok(User::from_name(name)?.map(|user| user.uid.as_raw()))
     })
 }
 
 /// Resolves a group name or numeric GID.
-pub fn gid(name: &str) -> anyhow::Result<u32> {
+pub(crate) fn gid(name: &str) -> anyhow::Result<u32> {
     id("group", name, || {
         Ok(Group::from_name(name)?.map(|group| group.gid.as_raw()))
     })
@@ -39,7 +39,7 @@ fn id(
 }
 
 /// The UID and groups of an existing account, given by name or UID.
-pub fn identity(name: &str) -> anyhow::Result<Caller> {
+pub(crate) fn identity(name: &str) -> anyhow::Result<Caller> {
     let found = match (account(&NameOrId::Name(name.to_owned()))?, name.parse()) {
         (None, Ok(uid)) => account(&NameOrId::Id(uid))?,
         (found, _) => found,
@@ -50,7 +50,7 @@ pub fn identity(name: &str) -> anyhow::Result<Caller> {
 }
 
 /// Looks up a user and its groups.
-pub fn account(by: &NameOrId) -> anyhow::Result<Option<Account>> {
+pub(crate) fn account(by: &NameOrId) -> anyhow::Result<Option<Account>> {
     let (found, shown) = match by {
         NameOrId::Name(name) => (User::from_name(name), name.clone()),
         NameOrId::Id(uid) => (User::from_uid(Uid::from_raw(*uid)), uid.to_string()),
@@ -72,7 +72,7 @@ pub fn account(by: &NameOrId) -> anyhow::Result<Option<Account>> {
 }
 
 /// Looks up a group's name and GID.
-pub fn group(by: &NameOrId) -> anyhow::Result<Option<(String, u32)>> {
+pub(crate) fn group(by: &NameOrId) -> anyhow::Result<Option<(String, u32)>> {
     let (found, shown) = match by {
         NameOrId::Name(name) => (Group::from_name(name), name.clone()),
         NameOrId::Id(gid) => (Group::from_gid(Gid::from_raw(*gid)), gid.to_string()),
@@ -82,7 +82,7 @@ pub fn group(by: &NameOrId) -> anyhow::Result<Option<(String, u32)>> {
 }
 
 /// Looks names up for a gateway.
-pub struct Local;
+pub(crate) struct Local;
 
 /// Runs a lookup on another thread, because a directory service may be slow.
 async fn in_background<T: Send + 'static>(
@@ -105,6 +105,6 @@ impl LocalAccounts for Local {
 }
 
 /// This machine's users and groups.
-pub fn local_accounts() -> Arc<dyn LocalAccounts> {
+pub(crate) fn local_accounts() -> Arc<dyn LocalAccounts> {
     Arc::new(Local)
 }

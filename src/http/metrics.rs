@@ -43,7 +43,7 @@ fn add(out: &mut Snapshot, role: &str, labels: &[(&str, &str)], table: &[(&str, 
 
 /// The metrics of a NameNode. The label tells apart the nodes of one `up`.
 #[rustfmt::skip]
-pub fn namenode(server: &Server) -> Source {
+pub(crate) fn namenode(server: &Server) -> Source {
     let (m, address) = (server.metrics().clone(), server.addr().to_owned());
     Box::new(move |out| add(out, "namenode", &[("address", &address)], &[
         ("id", gauge(&m.node), "The node's number, or 0 if it is not a member."),
@@ -82,7 +82,7 @@ pub fn namenode(server: &Server) -> Source {
 
 /// The metrics of a DataNode.
 #[rustfmt::skip]
-pub fn datanode(node: &DataNode) -> Source {
+pub(crate) fn datanode(node: &DataNode) -> Source {
     let (m, address) = (node.metrics(), node.addr());
     Box::new(move |out| add(out, "datanode", &[("address", &address)], &[
         ("connections", counter(&m.connections), "Connections accepted."),
@@ -109,7 +109,7 @@ pub fn datanode(node: &DataNode) -> Source {
 
 /// The metrics of an observer. Only the one that coordinates has those of the views.
 #[rustfmt::skip]
-pub fn observer(observer: &Observer) -> Source {
+pub(crate) fn observer(observer: &Observer) -> Source {
     let (monitor, address) = (observer.monitor(), observer.addr().to_owned());
     Box::new(move |out| {
         let now = monitor();
@@ -128,7 +128,7 @@ pub fn observer(observer: &Observer) -> Source {
 
 /// The metrics of an HDFS gateway. The methods of WebHDFS are in capitals.
 #[rustfmt::skip]
-pub fn gateway(gateway: &Gateway) -> Source {
+pub(crate) fn gateway(gateway: &Gateway) -> Source {
     let (m, monitor, address) = (gateway.metrics(), gateway.monitor(), gateway.addr().to_owned());
     Box::new(move |out| {
         let (writers, has_leader) = monitor();
@@ -154,7 +154,7 @@ pub fn gateway(gateway: &Gateway) -> Source {
 
 /// The metrics of a mount and its client.
 #[rustfmt::skip]
-pub fn mount(mount: &Mount, client: &Client) -> Source {
+pub(crate) fn mount(mount: &Mount, client: &Client) -> Source {
     let (monitor, client) = (mount.monitor(), client.clone());
     Box::new(move |out| {
         let (t, journal) = (client.traffic(), client.journal().stats());
@@ -191,7 +191,7 @@ fn buckets(served: &RequestStats) -> Vec<(f64, u64)> {
 
 /// The version, and the standard process metrics.
 #[rustfmt::skip]
-pub fn process() -> Source {
+pub(crate) fn process() -> Source {
     let started = Io::real().now_ns() as f64 / 1e9;
     Box::new(move |out| {
         out.add("boomfs_build_info", "The version of boomfs.", &[("version", env!("CARGO_PKG_VERSION"))], Gauge(1.0));

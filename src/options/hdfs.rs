@@ -9,7 +9,7 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 /// The heading of the HDFS options in the help.
-pub const HEADING: &str = "HDFS clients";
+pub(crate) const HEADING: &str = "HDFS clients";
 /// The port of a gateway whose address has none.
 const PORT: &str = "9000";
 const WEBHDFS_PORT: &str = "9870";
@@ -17,7 +17,7 @@ const WEBHDFS_PORT: &str = "9870";
 /// How a gateway admits clients.
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = HEADING)]
-pub struct Security {
+pub(crate) struct Security {
     /// How HDFS clients are identified
     #[arg(long, value_name = "METHOD", value_enum, default_value_t = Method::Token)]
     hdfs_auth: Method,
@@ -28,7 +28,7 @@ pub struct Security {
 
 impl Security {
     /// Refuses an address or a method that needs another flag.
-    pub fn check(&self, listen: &str, insecure: bool) -> anyhow::Result<Auth> {
+    pub(crate) fn check(&self, listen: &str, insecure: bool) -> anyhow::Result<Auth> {
         let mut addrs = listen
             .to_socket_addrs()
             .map_err(|why| usage(format!("cannot listen on {listen}: {why}")))?;
@@ -50,7 +50,7 @@ impl Security {
 /// Where and how a gateway serves WebHDFS.
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = HEADING)]
-pub struct WebHdfs {
+pub(crate) struct WebHdfs {
     /// Also serve WebHDFS on this address, as host or host:port. Addresses other than loopback use TLS
     #[arg(long, value_name = "ADDR", value_parser = webhdfs_address)]
     webhdfs: Option<String>,
@@ -64,12 +64,12 @@ pub struct WebHdfs {
 
 impl WebHdfs {
     /// Whether `--webhdfs` was given.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.webhdfs.is_some()
     }
 
     /// Serves WebHDFS if `--webhdfs` was given. A generated certificate is stored under `data`.
-    pub async fn start(
+    pub(crate) async fn start(
         &self,
         gateway: &Gateway,
         data: &Path,
@@ -90,7 +90,7 @@ impl WebHdfs {
 }
 
 /// The line that follows `ready`, with its leading newline.
-pub fn announcement(server: Option<&FileServer>) -> String {
+pub(crate) fn announcement(server: Option<&FileServer>) -> String {
     server.map_or(String::new(), |server| {
         format!("\nwebhdfs: {}/webhdfs/v1", server.url())
     })
@@ -110,7 +110,7 @@ enum Method {
 }
 
 /// Adds the default port to a gateway's address.
-pub fn address(text: &str) -> Result<String, !> {
+pub(crate) fn address(text: &str) -> Result<String, !> {
     let (host, port) = address::split(text.trim_start_matches("hdfs://").trim_end_matches('/'));
     Ok(address::join(host, port.unwrap_or(PORT)))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 const PORT: &str = "8020";
 
 /// Parses a positive, possibly fractional, number of seconds.
-pub fn seconds(text: &str) -> Result<Duration, String> {
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     let number: f64 = trim(text)
         .parse()
         .map_err(|_| "must be a number of seconds, such as 30 or 0.5".to_owned())?;
@@ -19,7 +19,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a positive duration with units, such as 90s, 1h30m or 7d, or a number of seconds.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let Ok(span) = trim(text).parse::<jiff::Span>() else {
         return seconds(text)
             .map_err(|_| "must be a duration, such as 90s, 30m, 1h or 7d".to_owned());
@@ -31,26 +31,26 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "must be greater than zero, in weeks or a smaller unit".to_owned())
 }
 
-pub fn duration_ns(text: &str) -> Result<u64, String> {
+pub(crate) fn duration_ns(text: &str) -> Result<u64, String> {
     let ns = i64::try_from(duration(text)?.as_nanos());
     ns.map(i64::unsigned_abs)
         .map_err(|_| "is too long".to_owned())
 }
 
 /// Adds the default port to a NameNode address. The host is not resolved until it is used.
-pub fn namenode(text: &str) -> Result<String, !> {
+pub(crate) fn namenode(text: &str) -> Result<String, !> {
     let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or(PORT)))
 }
 
 /// The address that a DataNode listens on. Without a port, the system picks one.
-pub fn datanode(text: &str) -> Result<String, !> {
+pub(crate) fn datanode(text: &str) -> Result<String, !> {
     let (host, port) = address::split(trim(text));
     Ok(address::join(host, port.unwrap_or("0")))
 }
 
 /// An address whose port has no default.
-pub fn host_and_port(text: &str) -> Result<String, String> {
+pub(crate) fn host_and_port(text: &str) -> Result<String, String> {
     match boomfs_io::address::split(text) {
         (host, Some(port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
         _ => Err("must be host:port, such as 127.0.0.1:8420 or 0.0.0.0:8420".into()),
@@ -58,7 +58,7 @@ pub fn host_and_port(text: &str) -> Result<String, String> {
 }
 
 /// Parses a host or rack name.
-pub fn name(text: &str) -> Result<String, String> {
+pub(crate) fn name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Err("must be non-empty and contain no whitespace or control characters".into());
     }
@@ -66,7 +66,7 @@ pub fn name(text: &str) -> Result<String, String> {
 }
 
 /// Parses a number of bytes with an optional unit: 4096, 64K, 64KiB, 1M, 2GiB.
-pub fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let text = trim(text);
     let digits = text
         .find(|c: char| !c.is_ascii_digit())
@@ -93,7 +93,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a percentage below 100 into a probability.
-pub fn probability(text: &str) -> Result<f64, String> {
+pub(crate) fn probability(text: &str) -> Result<f64, String> {
     match text.trim_end_matches('%').parse::<f64>() {
         Ok(percent) if (0.0..100.0).contains(&percent) => Ok(percent / 100.0),
         _ => Err("expected a percentage below 100, such as 0.1".to_owned()),
@@ -101,7 +101,7 @@ pub fn probability(text: &str) -> Result<f64, String> {
 }
 
 /// Parses a block size: a multiple of the checksum chunk, at most 1 GiB.
-pub fn block_size(text: &str) -> Result<u64, String> {
+pub(crate) fn block_size(text: &str) -> Result<u64, String> {
     let size = bytes(text)?;
     let chunk = boomfs_wire::CHUNK as u64;
     if size == 0 || !size.is_multiple_of(chunk) || size > 1 << 30 {
@@ -111,7 +111,7 @@ pub fn block_size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a log segment size. A segment must hold the largest entry, and a second one is preallocated.
-pub fn log_segment(text: &str) -> Result<u64, String> {
+pub(crate) fn log_segment(text: &str) -> Result<u64, String> {
     match bytes(text)? {
         size @ 65_536..=0x4000_0000 => Ok(size),
         _ => Err("must be between 64K and 1G".into()),
@@ -119,7 +119,7 @@ pub fn log_segment(text: &str) -> Result<u64, String> {
 }
 
 /// Parses `Size`, `Size:asc`, `Size:desc`, `Size desc` or `-Size` into a column and whether it descends.
-pub fn sort_key(text: &str) -> Result<(String, bool), String> {
+pub(crate) fn sort_key(text: &str) -> Result<(String, bool), String> {
     let text = text.trim();
     let (column, descending) = match text.rsplit_once([':', ' ']) {
         Some((column, word)) if word.eq_ignore_ascii_case("desc") => (column, true),

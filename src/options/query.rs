@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 
 /// Shared by `boomfs namenode` and `boomfs up`.
 #[derive(clap::Args, Clone, Copy, Debug)]
-pub struct QueryFlags {
+pub(crate) struct QueryFlags {
     /// Work allowed for one query, or one update of a subscription; a step is about one row read [default: 100 million
     /// plus 64 per stored row]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -30,7 +30,7 @@ fn memory(text: &str) -> Result<u64, String> {
 
 impl QueryFlags {
     /// The options for the server.
-    pub fn options(self) -> QueryOptions {
+    pub(crate) fn options(self) -> QueryOptions {
         let mut options = QueryOptions::default();
         options.steps = self.query_steps;
         options.memory = self.query_memory;

@@ -8,13 +8,13 @@ use std::os::unix::ffi::OsStrExt;
 
 /// An absolute path, with `.` and `..` resolved lexically.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemotePath {
+pub(crate) struct RemotePath {
     names: Vec<Name>,
 }
 
 impl RemotePath {
     /// The path as requests carry it.
-    pub fn at(&self) -> At {
+    pub(crate) fn at(&self) -> At {
         At {
             base: Ino::ROOT,
             path: self.names.clone(),
@@ -22,33 +22,33 @@ impl RemotePath {
     }
 
     /// The last component; `None` for the root.
-    pub fn name(&self) -> Option<&Name> {
+    pub(crate) fn name(&self) -> Option<&Name> {
         self.names.last()
     }
 
     /// Appends a component.
-    pub fn join(&self, name: &[u8]) -> RemotePath {
+    pub(crate) fn join(&self, name: &[u8]) -> RemotePath {
         let mut names = self.names.clone();
         names.push(name.to_vec());
         RemotePath { names }
     }
 
     /// The parent directory. The root is its own parent.
-    pub fn parent(&self) -> RemotePath {
+    pub(crate) fn parent(&self) -> RemotePath {
         let mut names = self.names.clone();
         names.pop();
         RemotePath { names }
     }
 
     /// All paths from below the root down to this one.
-    pub fn steps(&self) -> impl Iterator<Item = RemotePath> {
+    pub(crate) fn steps(&self) -> impl Iterator<Item = RemotePath> {
         (1..=self.names.len()).map(|n| RemotePath {
             names: self.names.iter().take(n).cloned().collect(),
         })
     }
 
     /// The path as bytes.
-    pub fn bytes(&self) -> Vec<u8> {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
         if self.names.is_empty() {
             return b"/".to_vec();
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Shared by `boomfs namenode` and `boomfs drill`.
 #[derive(clap::Args, Clone, Copy, Debug)]
-pub struct TimingFlags {
+pub(crate) struct TimingFlags {
     /// Shortest silence of the leader that causes an election, from 250ms to 5s. Raise it if links between NameNodes
     /// often stall [default: 250ms]
     #[arg(long, value_name = "DURATION", value_parser = election_timeout)]
@@ -29,7 +29,7 @@ fn read_lease(text: &str) -> Result<Duration, String> {
 
 impl TimingFlags {
     /// The settings for the server.
-    pub fn timing(self) -> Result<Timing, String> {
+    pub(crate) fn timing(self) -> Result<Timing, String> {
         let mut timing = Timing::default();
         if let Some(timeout) = self.election_timeout {
             timing = timing.with_election_timeout(timeout)?;
@@ -39,7 +39,7 @@ impl TimingFlags {
     }
 
     /// The same flags for another process.
-    pub fn arguments(self) -> Vec<String> {
+    pub(crate) fn arguments(self) -> Vec<String> {
         let flags = [
             ("election-timeout", self.election_timeout),
             ("read-lease", self.read_lease),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// Where a restore writes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum DirKind {
+pub(crate) enum DirKind {
     /// The directory of a NameNode that runs in its own process.
     NameNode(PathBuf),
     /// The data directory of a `boomfs up`: its root partition, or its subdirectory `partition-N`.
@@ -15,7 +15,7 @@ pub enum DirKind {
 }
 
 /// Whether a directory holds the NameNodes of a `boomfs up` or of one of its partitions.
-pub fn is_up(data: &Path) -> bool {
+pub(crate) fn is_up(data: &Path) -> bool {
     [CLUSTER_FILE, "datanode-1"]
         .iter()
         .any(|name| data.join(name).exists())
@@ -33,7 +33,7 @@ fn name(path: &Path) -> &str {
 
 impl DirKind {
     /// The directory may be missing. That of one NameNode of a `boomfs up` stands for all NameNodes of its partition.
-    pub fn of(data: &Path) -> anyhow::Result<DirKind> {
+    pub(crate) fn of(data: &Path) -> anyhow::Result<DirKind> {
         let given = std::path::absolute(data)?;
         let resolved = given.canonicalize().unwrap_or_else(|_| given.clone());
         match DirKind::in_up(&resolved)? {

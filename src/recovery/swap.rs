@@ -15,9 +15,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Its presence implies a complete data directory, so it is moved out first and in last.
-pub const IDENTITY: &str = "identity";
+pub(crate) const IDENTITY: &str = "identity";
 /// The entries of a NameNode's data directory, in the order in which they are moved in.
-pub const CONTENTS: [&str; 10] = [
+pub(crate) const CONTENTS: [&str; 10] = [
     PARTITION,
     "log",
     "checkpoints",
@@ -36,7 +36,7 @@ const JOURNAL: &str = "journal";
 type Move = (PathBuf, PathBuf);
 
 /// The directories of a swap.
-pub struct Swap {
+pub(crate) struct Swap {
     /// The directory of the new NameNode.
     pub first: PathBuf,
     /// The other NameNodes of a `boomfs up`. They are emptied, and join at its next start.
@@ -64,16 +64,16 @@ fn rename((from, to): &Move) -> anyhow::Result<()> {
 
 impl Swap {
     /// The directory in which the new NameNode is built.
-    pub fn stage(&self) -> PathBuf {
+    pub(crate) fn stage(&self) -> PathBuf {
         self.first.join(STAGE)
     }
 
-    pub fn directories(&self) -> impl DoubleEndedIterator<Item = &PathBuf> {
+    pub(crate) fn directories(&self) -> impl DoubleEndedIterator<Item = &PathBuf> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
     /// Moves the staged NameNode into place. Returns where the previous files of its directory are, if it had any.
-    pub fn run(&self, time: &str) -> anyhow::Result<Option<PathBuf>> {
+    pub(crate) fn run(&self, time: &str) -> anyhow::Result<Option<PathBuf>> {
         let (aside, moves) = self.prepare(time)?;
         moves.iter().try_for_each(rename)?;
         self.remove_stage()?;
@@ -108,7 +108,7 @@ impl Swap {
     }
 
     /// Undoes an interrupted swap, and removes its stage. Returns whether files were moved back.
-    pub fn roll_back(&self) -> anyhow::Result<bool> {
+    pub(crate) fn roll_back(&self) -> anyhow::Result<bool> {
         let moves = self.undoing_moves()?;
         moves.iter().try_for_each(rename)?;
         for aside in moves.iter().filter_map(|(from, _)| from.parent()) {
@@ -154,7 +154,7 @@ impl Swap {
     }
 
     /// Removes the journal first, which would be wrong about a partly removed stage.
-    pub fn remove_stage(&self) -> anyhow::Result<()> {
+    pub(crate) fn remove_stage(&self) -> anyhow::Result<()> {
         let stage = self.stage();
         let remove = || {
             if exists(&stage.join(JOURNAL)) {

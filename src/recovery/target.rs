@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 const MAX_NAMENODES: usize = 7;
 
 /// The directories of a restore.
-pub struct Target {
+pub(crate) struct Target {
     up: Option<DataDir>,
     /// N for the subdirectory `partition-N` of `up`.
     partition: Option<usize>,
@@ -90,7 +90,7 @@ fn all_belong_to(cluster: ClusterId, found: &[(ClusterId, PathBuf)]) -> anyhow::
 
 impl Target {
     /// Finds the directories, and undoes an interrupted restore in them. That of a `boomfs up` is locked.
-    pub async fn open(io: &Io, data: &Path) -> anyhow::Result<Target> {
+    pub(crate) async fn open(io: &Io, data: &Path) -> anyhow::Result<Target> {
         let (up, partition, first, others) = match DirKind::of(data)? {
             DirKind::NameNode(first) => (None, None, first, Vec::new()),
             DirKind::Up(path, partition) => {
@@ -132,22 +132,22 @@ impl Target {
         Ok(target)
     }
 
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.up.is_some()
     }
 
     /// The directory of the new NameNode.
-    pub fn first(&self) -> &Path {
+    pub(crate) fn first(&self) -> &Path {
         &self.swap.first
     }
 
     /// The value of `--data` for later commands.
-    pub fn data(&self) -> &Path {
+    pub(crate) fn data(&self) -> &Path {
         self.up.as_ref().map_or(self.first(), |up| &up.path)
     }
 
     /// A copy of the CA in these directories.
-    pub fn authority(&self) -> Option<PathBuf> {
+    pub(crate) fn authority(&self) -> Option<PathBuf> {
         let root = self.up.as_ref().map(|up| up.namenode(1));
         let dirs = self.swap.directories().chain(&root);
         dirs.map(|dir| dir.join(AUTHORITY))
@@ -155,7 +155,7 @@ impl Target {
     }
 
     /// Fails if the directories belong to another cluster or partition. Returns whether they identify this cluster.
-    pub async fn check(&self, io: &Io, metadata: &Metadata) -> anyhow::Result<bool> {
+    pub(crate) async fn check(&self, io: &Io, metadata: &Metadata) -> anyhow::Result<bool> {
         let own = clusters_of(io, self.swap.directories().cloned()).await;
         let is_known = all_belong_to(metadata.cluster, &own)?;
         let Some(up) = &self.up else {
@@ -228,7 +228,7 @@ impl Target {
     }
 
     /// Checks the contents of the NameNodes' directories, and locks those that have any.
-    pub async fn lock(&mut self, io: &Io, replace: bool) -> anyhow::Result<()> {
+    pub(crate) async fn lock(&mut self, io: &Io, replace: bool) -> anyhow::Result<()> {
         for dir in Vec::from_iter(self.swap.directories().cloned()) {
             let (shown, names) = (dir.display(), entries(&dir)?);
             if names.is_empty() {
@@ -251,7 +251,7 @@ impl Target {
 
     /// Builds the new NameNode and moves it into place. `key` is the CA as PEM. Returns where the previous files of its
     /// directory are, if it had any.
-    pub async fn install(
+    pub(crate) async fn install(
         &mut self,
         io: &Io,
         metadata: Metadata,

@@ -381,8 +381,9 @@ fn up_serves_all_panels_and_roles_without_revoking_delegations() -> Result<()> {
     http.await_metric("boomfs_cluster_inodes", 3.0)?;
     http.await_metric("boomfs_mount_written_bytes_total", 5000.0)?;
     http.await_metric("boomfs_datanode_written_bytes_total", 5000.0)?;
-    let mut loans = http.query(&json!([{"text": "? l(P) :- delegation(D), fqpath(P, D);"}]))?;
-    assert!(loans.any(|message| message["added"] == json!([["/d"]])));
+    let mut delegations =
+        http.query(&json!([{"text": "? l(P) :- delegation(D), fqpath(P, D);"}]))?;
+    assert!(delegations.any(|message| message["added"] == json!([["/d"]])));
 
     let second = env.mountpoint("second")?;
     let command = "mount second --background --data data --http 127.0.0.1:0 --metrics-token-file t";

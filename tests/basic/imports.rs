@@ -10,7 +10,6 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Top-level modules from bottom to top. All other modules of the crate are below the first.
 const LAYERS: &[(&str, &[&str])] = &[
     (".", &["commands", "cli"]),
-    ("overlog", &["oracle"]),
     (
         "client",
         &[

@@ -242,7 +242,7 @@ async fn timed(io: &Io, work: impl Future<Output = Result<()>>) -> Result<Durati
 async fn run_pairs(world: &World, prefix: &[Call], pause: Duration) -> Result<()> {
     let cluster = start_without_latency(world).await?;
     let (io, client) = (world.node("mount"), cluster.client("mount").await?);
-    client.borrow_directories();
+    client.delegate_new();
     let (mut files, mut slow) = (Vec::new(), Vec::new());
     for pair in CALLS
         .into_iter()
@@ -309,7 +309,7 @@ fn attribute_changes_after_a_close_need_no_server() -> Result<()> {
     world.run(async {
         let cluster = start_without_latency(&world).await?;
         let (io, client) = (world.node("mount"), cluster.client("mount").await?);
-        client.borrow_directories();
+        client.delegate_new();
         let dir = client.mkdir(&ROOT, &in_root("d"), 0o755).await?.ino;
         let mut file = File::create(&client, dir).await?;
         file.call(Call::Append).await?;

@@ -276,7 +276,7 @@ async fn death(world: &World, seed: u64) -> Result<()> {
     } else {
         &client
     };
-    client.borrow_directories();
+    client.delegate_new();
     let place = in_root("work");
     let root = creator.mkdir(&Caller::default(), &place, 0o755).await?.ino;
     client.settle().await?;

@@ -193,7 +193,7 @@ async fn work(world: &World, seed: u64, delegate: Delegate) -> Result<Vec<String
     };
     match delegate {
         Delegate::Nothing => {}
-        Delegate::New => worker.client.borrow_directories(),
+        Delegate::New => worker.client.delegate_new(),
         Delegate::All => ensure!(worker.client.delegate_all()),
     }
     let creator = match delegate {
@@ -292,7 +292,7 @@ async fn unpack(io: Io, client: Client) -> Result<()> {
 async fn set_quota_meanwhile(world: &World) -> Result<()> {
     let cluster = Cluster::start(world, 3).await?;
     let client = cluster.client("user").await?;
-    client.borrow_directories();
+    client.delegate_new();
     let unpacking = tokio::task::spawn_local(unpack(world.node("user"), client.clone()));
     let other = cluster.client("other").await?;
     world.node("other").sleep(Duration::from_secs(1)).await;
@@ -325,7 +325,7 @@ fn close_waits_for_a_block_that_a_quota_could_refuse() -> Result<()> {
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
         let (client, io) = (cluster.client("user").await?, world.node("user"));
-        client.borrow_directories();
+        client.delegate_new();
         let at = in_root("d");
         let dir = client.mkdir(&Caller::default(), &at, 0o755).await?.ino;
         ensure!(is_closed_behind(&client, &io, dir, 0).await?);
@@ -344,7 +344,7 @@ fn a_stream_of_small_files_never_waits_for_the_cluster() -> Result<()> {
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
         let (client, io) = (cluster.client("user").await?, world.node("user"));
-        client.borrow_directories();
+        client.delegate_new();
         let caller = Caller::default();
         let dir = client.mkdir(&caller, &in_root("d"), 0o755).await?.ino;
         ensure!(is_closed_behind(&client, &io, dir, 0).await?);
@@ -375,7 +375,7 @@ fn file_truncated_before_its_flush_is_rewritten() -> Result<()> {
     world.run(async {
         let cluster = Cluster::start(&world, 3).await?;
         let (client, io) = (cluster.client("user").await?, world.node("user"));
-        client.borrow_directories();
+        client.delegate_new();
         let caller = Caller::default();
         let dir = client.mkdir(&caller, &in_root("d"), 0o755).await?.ino;
         // Truncate both before the create is sent and after it has allocated a block.
@@ -439,7 +439,7 @@ fn renaming_a_delegated_subdirectory_updates_its_ctime() -> Result<()> {
     world.run(async {
         let cluster = Cluster::start(&world, 1).await?;
         let (client, root) = (cluster.client("user").await?, Caller::default());
-        client.borrow_directories();
+        client.delegate_new();
         let top = client.mkdir(&root, &in_root("top"), 0o755).await?.ino;
         let before = client.mkdir(&root, &child(top, "a"), 0o755).await?;
         world.node("user").sleep(Duration::from_millis(100)).await;

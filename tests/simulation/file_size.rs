@@ -113,7 +113,7 @@ async fn append_under_faults(world: &World) -> Result<u64> {
     let connect = |name| Client::connect(io.clone(), Config::new(group.addrs(), name));
     let (client, other) = (connect("writer").await?, connect("other").await?);
     if world.seed().is_multiple_of(2) {
-        client.borrow_directories();
+        client.delegate_new();
     }
     let dir = client.mkdir(&ROOT, &in_root("d"), 0o755).await?.ino;
     let file = client

@@ -119,8 +119,8 @@ fn delegation_is_returned_once_the_namenode_has_disk_space() -> Result<()> {
             anyhow::Ok(Client::connect(group.user(name)?, config).await?)
         };
         let (holder, other) = (client("holder").await?, client("other").await?);
-        holder.borrow_directories();
-        make(&holder, "lent").await?;
+        holder.delegate_new();
+        make(&holder, "delegated").await?;
         let session = holder.session();
         world.set_capacity(&group.host(0), 0);
         let io = group.user("io")?;
@@ -136,7 +136,7 @@ fn delegation_is_returned_once_the_namenode_has_disk_space() -> Result<()> {
         }
         let looker = other.clone();
         let looks = tokio::task::spawn_local(async move {
-            let missing = below(Ino::ROOT, "lent/nothing");
+            let missing = below(Ino::ROOT, "delegated/nothing");
             looker.lookup(&Caller::default(), &missing, false).await
         });
         io.sleep(Duration::from_secs(5)).await;

@@ -170,7 +170,7 @@ async fn block(io: &Io, addr: &str, cluster: ClusterId, replica: ReplicaInfo) ->
         grant: None,
     };
     let soon = Duration::from_secs(20);
-    let mut stream = io.connect(addr, part::DATANODE, soon).await.ok()?;
+    let mut stream = io.connect(addr, role::DATANODE, soon).await.ok()?;
     write_message(&mut stream, &read, &[]).await.ok()?;
     let answer = io.timeout(soon, read_message::<FromDataNode, _>(&mut stream));
     match answer.await.ok()?.ok()?? {

@@ -208,11 +208,11 @@ impl Group {
     /// A node with its certificate.
     fn member(&self, at: usize) -> Result<Io> {
         let number = self.numbers.borrow().get(at).copied();
-        let part = match at < self.namenodes {
+        let role = match at < self.namenodes {
             true => role::NAMENODE,
             false => role::DATANODE,
         };
-        self.with_certificate(&self.host(at), part, number.context("no such node")?)
+        self.with_certificate(&self.host(at), role, number.context("no such node")?)
     }
 
     /// A client host with an admin certificate.
@@ -222,16 +222,16 @@ impl Group {
 
     /// A host that knows the CA's fingerprint but has no certificate.
     pub fn unenrolled_host(&self, host: &str) -> Result<Io> {
-        let keys = Keys::newcomer(self.authority.fingerprint())?;
+        let keys = Keys::enrolling(self.authority.fingerprint())?;
         Ok(self.world.node(host).with_keys(Arc::new(keys)))
     }
 
     /// A host with a certificate for this role and ID.
-    pub fn with_certificate(&self, host: &str, part: &str, number: u64) -> Result<Io> {
-        let (io, part) = (self.world.node(host), part.to_owned());
+    pub fn with_certificate(&self, host: &str, role: &str, number: u64) -> Result<Io> {
+        let (io, role) = (self.world.node(host), role.to_owned());
         let own = self
             .authority
-            .credentials(&io, &Principal { part, number })?;
+            .credentials(&io, &Principal { role, number })?;
         Ok(io.with_keys(Arc::new(Keys::new(&[own])?)))
     }
 

@@ -77,10 +77,10 @@ async fn user(group: &Group, owner: &Client, number: u64) -> Result<Io> {
     };
     let minute = Duration::from_secs(60);
     let token = number.to_le_bytes();
-    let made = owner.make_token(&root, &token, part::USER, minute, Some(limits));
+    let made = owner.make_token(&root, &token, role::USER, minute, Some(limits));
     made.await?;
     let principal = Principal {
-        part: part::USER.to_owned(),
+        role: role::USER.to_owned(),
         number,
     };
     let unenrolled_host = group.unenrolled_host("thief")?;
@@ -108,7 +108,7 @@ async fn handshake(io: &Io, stream: &mut Stream) -> Option<u64> {
 }
 
 /// Picks a frame and mutates it half of the time, preferring results that still decode.
-async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<u8> {
+async fn next_frame(io: &Io, role: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<u8> {
     let mut frame = Vec::new();
     for _ in 0..20 {
         let at = usize::try_from(io.random_u64()).unwrap_or(0) % all.len();
@@ -117,7 +117,7 @@ async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<
             change(&mut frame, || io.random_u64());
             arrives(&mut frame);
         }
-        if part == part::DATANODE {
+        if role == role::DATANODE {
             let read = read_message::<ToDataNode, _>(&mut frame.as_slice()).await;
             if matches!(read, Ok(Some(_))) {
                 return frame;
@@ -137,11 +137,11 @@ async fn next_frame(io: &Io, part: &str, all: &[Vec<u8>], seq: &mut u64) -> Vec<
 }
 
 /// Sends random messages on one connection. Returns the number of responses.
-async fn visit(io: &Io, addr: &str, part: &str, strange: &[Vec<u8>], fit: &[Vec<u8>]) -> usize {
-    let Ok(mut stream) = io.connect(addr, part, SOON).await else {
+async fn visit(io: &Io, addr: &str, role: &str, strange: &[Vec<u8>], fit: &[Vec<u8>]) -> usize {
+    let Ok(mut stream) = io.connect(addr, role, SOON).await else {
         return 0;
     };
-    let is_greeted = !io.random_u64().is_multiple_of(4) && part == part::NAMENODE;
+    let is_greeted = !io.random_u64().is_multiple_of(4) && role == role::NAMENODE;
     if is_greeted && handshake(io, &mut stream).await.is_none() {
         return 0;
     }
@@ -151,7 +151,7 @@ async fn visit(io: &Io, addr: &str, part: &str, strange: &[Vec<u8>], fit: &[Vec<
             0 => strange,
             _ => fit,
         };
-        let frame = next_frame(io, part, all, &mut seq).await;
+        let frame = next_frame(io, role, all, &mut seq).await;
         let cut = match io.random_u64() % 64 {
             0 => frame.len() / 2,
             _ => frame.len(),
@@ -234,7 +234,7 @@ fn aimed_at_names(inodes: &[u64]) -> Vec<ToNameNode> {
     }
     ops.push(Op::MakeToken {
         digest: "00".to_owned(),
-        part: part::MOUNT.to_owned(),
+        role: role::MOUNT.to_owned(),
         life_ns: 1 << 50,
         limits: None,
     });
@@ -281,7 +281,7 @@ fn aimed_at_blocks(cluster: ClusterId, blocks: &[u64]) -> Vec<ToDataNode> {
 async fn flood(io: &Io, addr: &str) {
     let mut all = Vec::new();
     for _ in 0..CROWD {
-        if let Ok(stream) = io.connect(addr, part::NAMENODE, SOON).await {
+        if let Ok(stream) = io.connect(addr, role::NAMENODE, SOON).await {
             all.push(stream);
         }
     }
@@ -307,7 +307,7 @@ async fn attack(world: &World) -> Result<()> {
         group.unenrolled_host("thief")?,
         user(&group, &owner, 70_001).await?,
         user(&group, &owner, 72_001).await?,
-        group.with_certificate("thief", part::DATANODE, 74_001)?,
+        group.with_certificate("thief", role::DATANODE, 74_001)?,
     ];
     let before = tables(&owner).await?;
     let numbers = async |query: &str| -> Result<Vec<u64>> {
@@ -342,9 +342,9 @@ async fn attack(world: &World) -> Result<()> {
         let number = usize::try_from(chance.random_u64()).unwrap_or(0);
         let thief = thieves.get(number % thieves.len()).context("nobody")?;
         let addr = group.addr(number / 8 % 4);
-        let (part, fit) = match number / 8 % 4 {
-            0 => (part::NAMENODE, &of_client),
-            _ => (part::DATANODE, &to_datanode),
+        let (role, fit) = match number / 8 % 4 {
+            0 => (role::NAMENODE, &of_client),
+            _ => (role::DATANODE, &to_datanode),
         };
         // A legitimate client must be served throughout.
         let work = async {
@@ -356,7 +356,7 @@ async fn attack(world: &World) -> Result<()> {
         };
         let crowded = visited % 50 == 7;
         let inject = async {
-            heard += visit(thief, &addr, part, &all, fit).await;
+            heard += visit(thief, &addr, role, &all, fit).await;
             if crowded {
                 flood(thief, &addr).await;
             }
@@ -399,7 +399,7 @@ fn malicious_peer_changes_nothing_and_delays_no_client() -> Result<()> {
 
 /// Whether an idle connection stays open for a second.
 async fn stays_open(io: Io, addr: String) -> bool {
-    let Ok(mut stream) = io.connect(&addr, part::NAMENODE, SOON).await else {
+    let Ok(mut stream) = io.connect(&addr, role::NAMENODE, SOON).await else {
         return false;
     };
     let said = stream.read_u8();
@@ -432,17 +432,17 @@ fn idle_unauthenticated_connections_yield_to_authenticated_peers() -> Result<()>
         let known = group.user("user")?;
         // All connections must arrive before the first one times out.
         world.set_latency_ms(0, 0);
-        for (at, part) in [(0, part::NAMENODE), (1, part::DATANODE)] {
+        for (at, role) in [(0, role::NAMENODE), (1, role::DATANODE)] {
             let addr = group.addr(at);
             let mut silent = Vec::new();
             for host in ["a", "b", "c", "d"] {
                 let io = world.node(host);
                 for _ in 0..256 {
-                    silent.push(io.connect(&addr, part, SOON).await?);
+                    silent.push(io.connect(&addr, role, SOON).await?);
                     io.sleep(Duration::from_micros(1)).await;
                 }
             }
-            let met = known.connect(&addr, part, SOON).await;
+            let met = known.connect(&addr, role, SOON).await;
             met.with_context(|| format!("beside {} silent peers", silent.len()))?;
         }
         Ok(())
@@ -451,7 +451,7 @@ fn idle_unauthenticated_connections_yield_to_authenticated_peers() -> Result<()>
 
 /// Connects as an observer, which may stay idle.
 async fn connect_observer(io: &Io, addr: &str) -> Result<Stream> {
-    let mut stream = io.connect(addr, part::NAMENODE, SOON).await?;
+    let mut stream = io.connect(addr, role::NAMENODE, SOON).await?;
     let hello = ToNameNode::Hello {
         cluster: None,
         peer: Peer::Observer { stale: false },
@@ -549,7 +549,7 @@ async fn locate(io: &Io, stream: &mut Stream, ino: Ino) -> Result<Vec<LocatedBlo
 /// Reads a block with a previously issued access token. Returns the errno, if any.
 async fn reads(io: &Io, cluster: ClusterId, at: &LocatedBlock) -> Result<Option<i32>> {
     let node = at.nodes.first().context("nobody has it")?;
-    let mut stream = io.connect(&node.addr, part::DATANODE, SOON).await?;
+    let mut stream = io.connect(&node.addr, role::DATANODE, SOON).await?;
     let read = ToDataNode::Read {
         cluster,
         block: at.block,
@@ -577,7 +577,7 @@ fn revoked_certificate_soon_loses_read_access() -> Result<()> {
         let owner = Client::connect(group.user("user")?, config).await?;
         make(&owner, "file", 0o644).await?;
         let io = user(&group, &owner, 70_001).await?;
-        let mut stream = io.connect(&group.addr(0), part::NAMENODE, SOON).await?;
+        let mut stream = io.connect(&group.addr(0), role::NAMENODE, SOON).await?;
         handshake(&io, &mut stream)
             .await
             .context("it is not let in")?;
@@ -603,7 +603,7 @@ fn revoked_certificate_soon_loses_read_access() -> Result<()> {
         let at = blocks.first().context("it has no block")?;
         ensure!(reads(&io, owner.cluster(), at).await?.is_none());
         owner.revoke(&Caller::default(), 70_001).await?;
-        let mut next = io.connect(&group.addr(0), part::NAMENODE, SOON).await?;
+        let mut next = io.connect(&group.addr(0), role::NAMENODE, SOON).await?;
         ensure!(
             handshake(&io, &mut next).await.is_none(),
             "it is let in again"

@@ -40,7 +40,7 @@ fn run(
             other: cluster.client("other").await?,
             cluster,
         };
-        scene.mount.borrow_directories();
+        scene.mount.delegate_new();
         test(&mut scene).await?;
         ensure!(scene.mount.broken_promises() == 0);
         Ok(())

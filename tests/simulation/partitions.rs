@@ -77,7 +77,7 @@ impl TwoGroups {
         let (token, principal) = (
             number.to_le_bytes(),
             Principal {
-                part: role.to_owned(),
+                role: role.to_owned(),
                 number,
             },
         );

@@ -75,7 +75,7 @@ impl Maildir {
         let client = cluster.client(name).await?;
         match creator {
             Some(_) => ensure!(client.delegate_all()),
-            None => client.borrow_directories(),
+            None => client.delegate_new(),
         }
         let creator = creator.unwrap_or(&client);
         let top = creator

@@ -207,7 +207,7 @@ fn a_query_sees_the_closed_files_of_a_busy_holder() -> Result<()> {
             let mut cluster = Cluster::start(&world, 3).await?;
             let (holder, io) = (cluster.client("holder").await?, world.node("holder"));
             let reader = cluster.client("reader").await?;
-            holder.borrow_directories();
+            holder.delegate_new();
             let dir = mkdir(&holder, Ino::ROOT, "d").await?;
             let (closed, is_done) = (Cell::new(0), Cell::new(false));
             let write = async {
@@ -271,7 +271,7 @@ fn a_frozen_holder_delays_only_queries_that_could_see_its_work() -> Result<()> {
             ..Config::new(vec![crate::cluster::NAMENODE.to_owned()], "reader")
         };
         let reader = Client::observer(io.clone(), config).await?;
-        holder.borrow_directories();
+        holder.delegate_new();
         mkdir(&holder, Ino::ROOT, "d").await?;
         world.pause("holder", true);
         let unflushed = QueryRequest {

@@ -107,7 +107,7 @@ fn a_follower_answers_with_the_work_of_delegation_holders() -> Result<()> {
     let world = World::new(2);
     world.run(async {
         let f = Fixture::start(&world).await?;
-        f.writer.borrow_directories();
+        f.writer.delegate_new();
         let dir = f.mkdir("delegated").await?;
         for count in 2..=6 {
             let place = child(dir, format!("d{count}"));

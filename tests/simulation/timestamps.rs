@@ -59,7 +59,7 @@ async fn run(world: &World, seed: u64, client_ns: i64, partition_ns: i64) -> Res
 
     world.set_clock_offset_ns("user", client_ns);
     let client = connect().await?;
-    client.borrow_directories();
+    client.delegate_new();
     // Each partition has a directory that is delegated and one that is not.
     let mut places = Vec::new();
     for parent in [Ino::ROOT, top] {

@@ -350,9 +350,9 @@ fn aging_certificate_is_renewed_and_expired_one_is_refused() -> Result<()> {
     let authority = fs::read(up.data.join("namenode").join(keyring::AUTHORITY))?;
     let authority = Authority::from_pem(&authority)?;
     let io = Io::real();
-    let made = |part: &str, number, days: u64| -> Result<Credentials> {
+    let made = |role: &str, number, days: u64| -> Result<Credentials> {
         let principal = Principal {
-            part: part.to_owned(),
+            role: role.to_owned(),
             number,
         };
         let age = Duration::from_secs(days * 24 * 3600).as_nanos();
@@ -437,7 +437,7 @@ fn certificate_is_limited_to_its_role() -> Result<()> {
         ensure!(errno == errno::EACCES, "{errno}");
         // A DataNode certificate cannot obtain other certificates.
         let principal = Principal {
-            part: "mount".to_owned(),
+            role: "mount".to_owned(),
             number: 5,
         };
         let asked =

@@ -166,7 +166,7 @@ fn operations_of_three_mounts_in_one_directory_are_linearizable() -> Result<()> 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Delegated: no other mount has accessed the directory.
-    Lent,
+    Delegated,
     /// The delegation has been recalled.
     Settled,
     /// The file is in the page cache.
@@ -178,7 +178,7 @@ enum State {
 }
 
 const STATES: [State; 5] = [
-    State::Lent,
+    State::Delegated,
     State::Settled,
     State::Cached,
     State::Written,
@@ -307,12 +307,12 @@ fn pairs(here: &Path, there: &Path, pause: Duration) -> Result<Vec<String>> {
         fs::write(place.join("f"), "0123456789")?;
         fs::create_dir(place.join("s"))?;
         fs::write(place.join("s/x"), "x")?;
-        if pair.state != State::Lent {
+        if pair.state != State::Delegated {
             names(&there.join(&pair.directory))?;
         }
         let file = open(&place.join("f"))?;
         match pair.state {
-            State::Lent | State::Settled => continue,
+            State::Delegated | State::Settled => continue,
             State::Cached => drop(fs::read(place.join("f"))?),
             State::Written => {
                 file.write_all_at(b"AB", 0)?;

@@ -47,8 +47,8 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
     let mut datanode = env.start(&[&join[..], &[&listen, "--data", "dn"]].concat())?;
     datanode.ready(MINUTE)?;
 
-    let token = |part: &str| -> Result<String> {
-        let made = env.boomfs(&["token", part, "--namenodes", &all])?.ok()?;
+    let token = |role: &str| -> Result<String> {
+        let made = env.boomfs(&["token", role, "--namenodes", &all])?.ok()?;
         Ok(made.trim().to_owned())
     };
     let (listen, given) = (format!("{host}:0"), token("datanode")?);
@@ -108,7 +108,7 @@ fn a_second_machine_joins_with_one_token_and_one_command() -> Result<()> {
         let log = fs::read_to_string(env.path("log"))?;
         let is_it = |line: &str| {
             let parts = [r#""op":"make_token""#, r#""result":"EPERM""#, r#""uid":1,"#];
-            parts.iter().all(|part| line.contains(part))
+            parts.iter().all(|role| line.contains(role))
         };
         ensure!(log.lines().any(is_it), "{log}");
         // The log has full paths, even for delegated operations.

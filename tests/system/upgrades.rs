@@ -354,7 +354,7 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
         let mut nonce = [0; 8];
         fs::File::open(dir.join("identity"))?.read_exact_at(&mut nonce, offset)?;
         let principal = Principal {
-            part: role.to_owned(),
+            role: role.to_owned(),
             number: u64::from_le_bytes(nonce),
         };
         keyring::write(

@@ -39,7 +39,7 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    pub async fn read(remote: &Remote, scope: &Scope) -> Result<Hints, Error> {
+    pub(crate) async fn read(remote: &Remote, scope: &Scope) -> Result<Hints, Error> {
         let mut hints = Hints::default();
         // A restricted client sees other inode numbers than queries do.
         if remote.client.is_restricted() {

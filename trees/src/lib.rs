@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** a step gives a file all of its new state or none of it, and a restore keeps no state of its own. An
 //! interrupted one is completed by planning again.
+#![doc(hidden)]
 
 mod apply;
 mod check;

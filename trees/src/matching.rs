@@ -44,7 +44,7 @@ pub(crate) struct Pairing {
 }
 
 impl Pairing {
-    pub async fn find(remote: &Remote, scope: &Scope, hints: &Hints) -> Result<Pairing> {
+    pub(crate) async fn find(remote: &Remote, scope: &Scope, hints: &Hints) -> Result<Pairing> {
         let mut names = hints.names.clone();
         loop {
             let is_complete = names.is_none();
@@ -73,7 +73,7 @@ impl Pairing {
     }
 
     /// The live entry that is where an entry of the snapshot belongs.
-    pub fn occupant(&self, past: Id) -> Option<Id> {
+    pub(crate) fn occupant(&self, past: Id) -> Option<Id> {
         let node = &self.past[past];
         self.live[*self.dirs.get(&node.parent)?]
             .entries
@@ -82,7 +82,7 @@ impl Pairing {
     }
 
     /// The entry of the snapshot that belongs where a live one is.
-    pub fn claimant(&self, live: Id) -> Option<Id> {
+    pub(crate) fn claimant(&self, live: Id) -> Option<Id> {
         let node = &self.live[live];
         self.past[*self.kept_dirs.get(&node.parent)?]
             .entries

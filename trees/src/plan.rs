@@ -304,7 +304,7 @@ impl Planner<'_> {
 
 impl Step {
     /// The entry of the snapshot that gets its name.
-    pub fn named(&self) -> Option<Id> {
+    pub(crate) fn named(&self) -> Option<Id> {
         match self {
             Step::Rename { past, .. }
             | Step::Exchange { past, .. }
@@ -315,7 +315,7 @@ impl Step {
     }
 
     /// The live entry that is removed or replaced.
-    pub fn removed(&self) -> Option<Id> {
+    pub(crate) fn removed(&self) -> Option<Id> {
         match self {
             Step::Rename { replaces, .. }
             | Step::Clone { replaces, .. }
@@ -326,7 +326,7 @@ impl Step {
     }
 
     /// The live entries that lose their names.
-    pub fn unnamed(&self) -> impl Iterator<Item = Id> {
+    pub(crate) fn unnamed(&self) -> impl Iterator<Item = Id> {
         let moved = match self {
             Step::MoveAside { live, .. } | Step::Rename { live, .. } => [Some(*live), None],
             Step::Exchange { live, other, .. } => [Some(*live), Some(*other)],

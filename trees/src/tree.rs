@@ -29,7 +29,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub fn is_dir(&self) -> bool {
+    pub(crate) fn is_dir(&self) -> bool {
         self.attr.kind == Kind::Dir
     }
 }
@@ -56,11 +56,11 @@ type Names = BTreeMap<Identity, BTreeSet<Name>>;
 
 impl Tree {
     /// All entries below the top.
-    pub fn entries(&self) -> impl DoubleEndedIterator<Item = (Id, &Node)> {
+    pub(crate) fn entries(&self) -> impl DoubleEndedIterator<Item = (Id, &Node)> {
         self.nodes.iter().enumerate().skip(1)
     }
 
-    pub fn path(&self, id: Id) -> Vec<u8> {
+    pub(crate) fn path(&self, id: Id) -> Vec<u8> {
         let up = std::iter::successors(Some(id), |id| Some(self[*id].parent));
         let mut names = Vec::from_iter(
             up.take_while(|id| *id != TOP)
@@ -71,7 +71,7 @@ impl Tree {
     }
 
     /// Reads the snapshot's side and the live one.
-    pub async fn read_both(
+    pub(crate) async fn read_both(
         remote: &Remote,
         scope: &Scope,
         hints: Option<Names>,

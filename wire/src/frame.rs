@@ -419,10 +419,7 @@ where
 ///
 /// # Errors
 /// As [`read_message`].
-pub async fn read_message_after<M, R>(
-    reader: &mut R,
-    prefix: &Prefix,
-) -> Result<(M, Bytes), FrameError>
+async fn read_message_after<M, R>(reader: &mut R, prefix: &Prefix) -> Result<(M, Bytes), FrameError>
 where
     M: DeserializeOwned + Message,
     R: AsyncRead + Unpin,

@@ -2,8 +2,7 @@
 //!
 //! The documented types are the arguments and results of `boomfs-client`. The messages and their framing are internal.
 
-#[doc(hidden)]
-pub mod blob;
+mod blob;
 pub mod errno;
 #[doc(hidden)]
 pub mod frame;

@@ -368,11 +368,11 @@ fn op() -> impl Strategy<Value = Op> {
     let changed = prop::collection::vec(any::<(u64, u64, u64)>(), 0..4);
     prop_oneof![
         Just(Op::CloseSession),
-        (place(), any::<(u32, u64, bool)>()).prop_map(|(at, (mode, ino, lend))| Op::Mkdir {
+        (place(), any::<(u32, u64, bool)>()).prop_map(|(at, (mode, ino, delegate))| Op::Mkdir {
             at,
             mode: mode.into(),
             ino: Ino(ino),
-            lend,
+            delegate,
         }),
         create.prop_map(
             |(at, (mode, rdev, exclusive, lease), (block_size, replication, ino))| Op::Create {

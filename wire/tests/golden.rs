@@ -221,7 +221,7 @@ fn commands(book: &mut Book) {
                 umask: 0o22,
             },
             ino: Ino(0),
-            lend: true,
+            delegate: true,
         },
     );
     book.add(
@@ -431,12 +431,12 @@ fn to_name_node(book: &mut Book) {
         },
     );
     book.add(
-        "hello.newcomer",
+        "hello.enrolling",
         &ToNameNode::Hello {
             cluster: None,
-            peer: Peer::Newcomer {
+            peer: Peer::Enrolling {
                 token: vec![1, 2],
-                part: role::DATANODE.to_owned(),
+                role: role::DATANODE.to_owned(),
                 number: 79,
                 key: vec![3],
             },

@@ -114,7 +114,7 @@ impl Logic {
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         matches!(self.mode, Mode::Lineage(1..)) && self.gates.len() >= MAX_GATES
     }
 

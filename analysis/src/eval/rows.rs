@@ -131,7 +131,7 @@ impl Rel {
     }
 
     /// The rows, on condition that `when` holds.
-    pub(crate) fn when(&self, when: Bit, logic: &mut Logic) -> Rel {
+    fn when(&self, when: Bit, logic: &mut Logic) -> Rel {
         match when {
             Bit::TRUE => self.clone(),
             _ => self.map(logic, |logic, _, bit| logic.and(bit, when)),

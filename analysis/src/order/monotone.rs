@@ -7,7 +7,7 @@ use overlog::ir::{BinaryOp, Expr, HeadArg, Lattice, Program, Rule, Term, UnaryOp
 use std::collections::BTreeSet;
 
 /// 1 if a lattice's values rise, and -1 if they fall. False is less than true, and a set is less than its supersets.
-pub(super) fn direction(lattice: Lattice) -> i8 {
+fn direction(lattice: Lattice) -> i8 {
     match lattice {
         Lattice::Max | Lattice::Or | Lattice::Set => 1,
         Lattice::Min | Lattice::And => -1,

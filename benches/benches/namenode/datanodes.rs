@@ -105,8 +105,8 @@ impl DataNodes {
 }
 
 async fn enroll(admin: &Io, namenodes: &[String], number: u64) -> Result<Io> {
-    let part = role::DATANODE.to_owned();
-    let principal = Principal { part, number };
+    let role = role::DATANODE.to_owned();
+    let principal = Principal { role, number };
     let given = request_certificate(admin, namenodes, &principal, &[], TIMEOUT).await?;
     Ok(Io::real().with_keys(Arc::new(Keys::new(&[given.credentials])?)))
 }

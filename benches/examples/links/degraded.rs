@@ -57,7 +57,7 @@ fn phase(setup: &Setup, files: &mut usize, name: &str, seconds: u64) -> Result<(
     Ok(())
 }
 
-pub fn run(start: impl Fn() -> Result<Setup>) -> Result<()> {
+pub(crate) fn run(start: impl Fn() -> Result<Setup>) -> Result<()> {
     for fault in [PartialFault::HungDisk, PartialFault::SlowLink] {
         let (mut setup, fault, mut files) = (start()?, fault("datanode-2".to_owned()), 0);
         let _mounts = [setup.mount("writer")?, setup.mount("reader")?];

@@ -89,7 +89,7 @@ fn peak_memory(services: &[Process]) -> Result<f64> {
     Ok(peak)
 }
 
-pub fn run(setup: &mut Setup, title: &str, mbit: f64) -> Result<()> {
+pub(crate) fn run(setup: &mut Setup, title: &str, mbit: f64) -> Result<()> {
     let files = count("BOOMFS_BENCH_MIB", 1024)?.div_ceil(FILE);
     let mut services = Vec::new();
     for host in ["storage-1", "storage-2", "storage-3"] {

@@ -37,7 +37,7 @@ fn serve(
     )
 }
 
-pub fn start(hosts: &Hosts) -> Result<Vec<Process>> {
+pub(crate) fn start(hosts: &Hosts) -> Result<Vec<Process>> {
     let mut servers = vec![serve(
         hosts,
         MASTER,
@@ -64,13 +64,13 @@ pub fn start(hosts: &Hosts) -> Result<Vec<Process>> {
 }
 
 /// Unmounted on drop.
-pub struct Mount {
+pub(crate) struct Mount {
     place: PathBuf,
     _process: Process,
 }
 
 impl Mount {
-    pub fn start(hosts: &Hosts, place: PathBuf) -> Result<Mount> {
+    pub(crate) fn start(hosts: &Hosts, place: PathBuf) -> Result<Mount> {
         fs::create_dir_all(&place)?;
         let mut command = hosts.command(CLIENT, "mfsmount")?;
         command.args(["-f", "-o", "mfsnice=0", "-H", &hosts.address(MASTER)?]);

@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 /// The client's host.
-pub const CLIENT: &str = "client";
+pub(crate) const CLIENT: &str = "client";
 
-pub struct Setup {
+pub(crate) struct Setup {
     pub cluster: Cluster,
     dir: TempDir,
 }
 
 impl Setup {
-    pub fn start(binary: &str, datanodes: usize, links: Links) -> Result<Setup> {
+    pub(crate) fn start(binary: &str, datanodes: usize, links: Links) -> Result<Setup> {
         let dir = tempfile::tempdir()?;
         let plan = Plan {
             binary: binary.into(),
@@ -33,12 +33,12 @@ impl Setup {
         Ok(Setup { cluster, dir })
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// A new mount, with empty caches, at [`Setup::path`].
-    pub fn mount(&mut self, name: &str) -> Result<Mount> {
+    pub(crate) fn mount(&mut self, name: &str) -> Result<Mount> {
         let command = self.cluster.client_command(CLIENT)?;
         Mount::start(command, &self.path(name), &self.cluster.addrs())
     }

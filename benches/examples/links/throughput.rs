@@ -31,7 +31,7 @@ const WORK: [(&str, u32, &str); 4] = [
     ),
 ];
 
-pub fn shell(dir: &Path, script: &str) -> Result<Duration> {
+pub(crate) fn shell(dir: &Path, script: &str) -> Result<Duration> {
     std::fs::create_dir_all(dir)?;
     let (took, status) = timed(|| {
         Command::new("sh")
@@ -63,7 +63,7 @@ fn iperf3(hosts: &Hosts) -> Result<f64> {
         .parse()?)
 }
 
-pub fn run(setup: &mut Setup, title: &str) -> Result<()> {
+pub(crate) fn run(setup: &mut Setup, title: &str) -> Result<()> {
     shell(
         &setup.path("."),
         "head -c 64M /dev/urandom > large; head -c 16MB large | split -b 400kB - part",

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The budgets of one client.
-pub struct Budgets {
+pub(crate) struct Budgets {
     /// Pipelines that are being opened or are carrying a packet.
     pub transfers: Budget,
     /// Pipelines that stay open between packets.
@@ -34,7 +34,7 @@ pub struct Budgets {
 
 impl Budgets {
     /// Budgets for a process that may open `max_open_files` descriptors.
-    pub fn new(max_open_files: u64) -> Budgets {
+    pub(crate) fn new(max_open_files: u64) -> Budgets {
         let connections = usize::try_from(max_open_files / limits::DESCRIPTORS_PER_CONNECTION)
             .unwrap_or(usize::MAX)
             .clamp(limits::MIN_CONNECTIONS, limits::MAX_CONNECTIONS);
@@ -50,12 +50,12 @@ impl Budgets {
         }
     }
 
-    pub fn writers(&self) -> usize {
+    pub(crate) fn writers(&self) -> usize {
         self.writers.load(Ordering::Relaxed)
     }
 
     /// The most bytes that one writer may buffer. Idle writers reduce it only once memory is scarce.
-    pub fn buffer_limit(&self) -> usize {
+    pub(crate) fn buffer_limit(&self) -> usize {
         if !self.dirty.is_half_used() {
             return limits::DIRTY_BYTES;
         }
@@ -64,14 +64,14 @@ impl Budgets {
     }
 
     /// The most pipelines that one writer may keep open.
-    pub fn pipeline_limit(&self) -> usize {
+    pub(crate) fn pipeline_limit(&self) -> usize {
         let share = limits::PIPELINES_TOTAL / self.writers().max(1);
         share.clamp(limits::PIPELINES_MIN, limits::PIPELINES)
     }
 }
 
 /// A fixed number of units, granted in request order.
-pub struct Budget {
+pub(crate) struct Budget {
     units: Arc<Semaphore>,
     capacity: usize,
 }
@@ -84,44 +84,44 @@ impl Budget {
         }
     }
 
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.capacity
     }
 
-    pub fn used(&self) -> usize {
+    pub(crate) fn used(&self) -> usize {
         self.capacity - self.units.available_permits()
     }
 
-    pub fn is_half_used(&self) -> bool {
+    pub(crate) fn is_half_used(&self) -> bool {
         self.used() >= self.capacity / 2
     }
 
     /// Takes units if they are free now.
-    pub fn try_take(&self, units: usize) -> Option<Permit> {
+    pub(crate) fn try_take(&self, units: usize) -> Option<Permit> {
         let taken = Arc::clone(&self.units).try_acquire_many_owned(u32::try_from(units).ok()?);
         Some(Permit(Some(taken.ok()?)))
     }
 
     /// Waits for units.
-    pub async fn take(&self, units: usize) -> Permit {
+    pub(crate) async fn take(&self, units: usize) -> Permit {
         let units = u32::try_from(units.min(self.capacity)).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         Permit(Arc::clone(&self.units).acquire_many_owned(units).await.ok())
     }
 
     /// Waits for one unit and postpones `deadline` by the time that took.
-    pub async fn admit(&self, io: &Io, deadline: &mut Deadline) -> Permit {
+    pub(crate) async fn admit(&self, io: &Io, deadline: &mut Deadline) -> Permit {
         deadline.suspended(io, self.take(1)).await
     }
 }
 
 /// Units of a [`Budget`], returned on drop.
 #[derive(Debug, Default)]
-pub struct Permit(Option<OwnedSemaphorePermit>);
+pub(crate) struct Permit(Option<OwnedSemaphorePermit>);
 
 impl Permit {
     /// Adds units of the same budget.
-    pub fn merge(&mut self, other: Permit) {
+    pub(crate) fn merge(&mut self, other: Permit) {
         match (&mut self.0, other.0) {
             (Some(held), Some(more)) => held.merge(more),
             (None, more) => self.0 = more,
@@ -130,7 +130,7 @@ impl Permit {
     }
 
     /// Returns everything beyond `units`.
-    pub fn shrink_to(&mut self, units: usize) {
+    pub(crate) fn shrink_to(&mut self, units: usize) {
         if let Some(held) = &mut self.0 {
             drop(held.split(held.num_permits().saturating_sub(units)));
         }

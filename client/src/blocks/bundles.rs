@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 #[derive(Default)]
-pub struct Bundles(Mutex<HashMap<Vec<NodeId>, Lane>>);
+pub(crate) struct Bundles(Mutex<HashMap<Vec<NodeId>, Lane>>);
 
 /// The queue for one set of DataNodes.
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl Bundles {
 
     /// Stores a complete new block of at most [`MAX_READ`] bytes, on disk if `sync` is set. Returns the members that
     /// failed. Time in the queue postpones `deadline`, and it restarts once a member has the block.
-    pub async fn store(
+    pub(crate) async fn store(
         self: &Arc<Self>,
         pool: &Arc<Pool>,
         at: &LocatedBlock,

@@ -36,10 +36,10 @@ pub struct Chunks {
 
 /// The replica file that a reader has used last.
 #[derive(Default)]
-pub struct OpenReplica(Mutex<Option<(PathBuf, File)>>);
+pub(crate) struct OpenReplica(Mutex<Option<(PathBuf, File)>>);
 
 impl OpenReplica {
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         *self.0.lock() = None;
     }
 
@@ -61,14 +61,14 @@ impl OpenReplica {
 }
 
 /// One read of a range of a file, which may take several requests.
-pub struct ChunkRead<'a> {
+pub(crate) struct ChunkRead<'a> {
     open: &'a OpenReplica,
     /// The last part, with the latest overwrite of all parts.
     last: Mutex<Chunks>,
 }
 
 impl<'a> ChunkRead<'a> {
-    pub fn new(open: &'a OpenReplica) -> Self {
+    pub(crate) fn new(open: &'a OpenReplica) -> Self {
         ChunkRead {
             open,
             last: Mutex::default(),
@@ -76,7 +76,7 @@ impl<'a> ChunkRead<'a> {
     }
 
     /// Adds what the DataNodes have said to the data of the whole range.
-    pub fn finish(&self, data: Bytes) -> Chunks {
+    pub(crate) fn finish(&self, data: Bytes) -> Chunks {
         let mut last = std::mem::take(&mut *self.last.lock());
         if last.data.len() != data.len() {
             last.checksums.clear();
@@ -85,7 +85,7 @@ impl<'a> ChunkRead<'a> {
     }
 
     /// Like [`read_replica`].
-    pub async fn replica(
+    pub(crate) async fn replica(
         &self,
         pool: &Pool,
         node: &NodeAddr,

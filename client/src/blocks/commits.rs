@@ -17,11 +17,11 @@ struct Commit {
 }
 
 #[derive(Default)]
-pub struct RecentCommits(HashMap<Ino, Commit>);
+pub(crate) struct RecentCommits(HashMap<Ino, Commit>);
 
 impl RecentCommits {
     /// Records the reply to a commit. Concurrent flushes can handle theirs in any order.
-    pub fn record(&mut self, attr: &Attr, replied_ns: u64) {
+    pub(crate) fn record(&mut self, attr: &Attr, replied_ns: u64) {
         if self
             .0
             .get(&attr.ino)
@@ -41,7 +41,7 @@ impl RecentCommits {
     }
 
     /// Updates attributes that were requested at `started_ns`, if a commit has superseded them since.
-    pub fn apply(&self, attr: &mut Attr, started_ns: u64) {
+    pub(crate) fn apply(&self, attr: &mut Attr, started_ns: u64) {
         if let Some(commit) = self.0.get(&attr.ino)
             && commit.replied_ns >= started_ns
             && commit.contents > attr.contents
@@ -56,7 +56,7 @@ impl RecentCommits {
     }
 
     /// Forgets the commits before `oldest_ns`, the earliest start of a request that has not timed out.
-    pub fn expire(&mut self, oldest_ns: u64) {
+    pub(crate) fn expire(&mut self, oldest_ns: u64) {
         self.0.retain(|_, commit| commit.replied_ns >= oldest_ns);
         self.0.shrink_to(2 * self.0.len());
     }

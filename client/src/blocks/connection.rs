@@ -18,7 +18,7 @@ use tokio::io::BufReader;
 
 /// Why a request to a DataNode failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NodeError {
+pub(crate) enum NodeError {
     /// The DataNode is unreachable or the connection broke.
     #[error("{0}")]
     Broken(String),
@@ -37,7 +37,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    pub fn unexpected(reply: &FromDataNode) -> NodeError {
+    pub(crate) fn unexpected(reply: &FromDataNode) -> NodeError {
         let got = variant_name(reply);
         NodeError::Corrupt(format!(
             "unexpected {got} reply; check the DataNode's version"
@@ -52,7 +52,7 @@ impl NodeError {
     }
 
     /// The client or the DataNode lacks descriptors or memory, so a retry may succeed.
-    pub fn is_shortage(&self) -> bool {
+    pub(crate) fn is_shortage(&self) -> bool {
         use errno::{EMFILE, ENFILE, ENOBUFS, ENOMEM};
         match self {
             NodeError::Failed(failure) => {
@@ -63,33 +63,33 @@ impl NodeError {
     }
 
     /// The block access token has expired. Locating the block again yields a new one.
-    pub fn is_expiry(&self) -> bool {
+    pub(crate) fn is_expiry(&self) -> bool {
         matches!(self, NodeError::Failed(failure) if failure.errno == BLOCK_TOKEN_EXPIRED)
     }
 
     /// The DataNode has said where the parts of an erasure-coded block are.
-    pub fn is_redirect(&self) -> bool {
+    pub(crate) fn is_redirect(&self) -> bool {
         matches!(self, NodeError::Failed(failure) if failure.errno == errno::EREMOTE)
     }
 
     /// The DataNode cannot reach enough parts of an erasure-coded block, which may return.
-    pub fn lacks_parts(&self) -> bool {
+    pub(crate) fn lacks_parts(&self) -> bool {
         matches!(self, NodeError::Failed(failure) if failure.errno == errno::EHOSTUNREACH)
     }
 
     /// The DataNode was skipped. This is not a timeout, so it does not prolong the exclusion.
-    pub fn excluded() -> NodeError {
+    pub(crate) fn excluded() -> NodeError {
         NodeError::Broken(
             "skipped after a recent timeout, or because it is stalled or slow".to_owned(),
         )
     }
 
-    pub fn is_unanswered(&self) -> bool {
+    pub(crate) fn is_unanswered(&self) -> bool {
         matches!(self, NodeError::Broken(_) | NodeError::TimedOut(_))
     }
 
     /// The client or the preceding pipeline member timed out on this DataNode.
-    pub fn is_timeout(&self) -> bool {
+    pub(crate) fn is_timeout(&self) -> bool {
         match self {
             NodeError::TimedOut(_) => true,
             NodeError::Failed(failure) => failure.errno == errno::ETIMEDOUT,
@@ -99,21 +99,21 @@ impl NodeError {
 }
 
 /// The members that failed, with their errors.
-pub type Failed = Vec<(NodeId, NodeError)>;
+pub(crate) type Failed = Vec<(NodeId, NodeError)>;
 
-pub fn has_failed(failed: &Failed, member: &NodeAddr) -> bool {
+pub(crate) fn has_failed(failed: &Failed, member: &NodeAddr) -> bool {
     failed.iter().any(|(node, _)| *node == member.node)
 }
 
 /// How long a write or sync request may make no progress.
-pub fn write_timeout(io: &Io, deadline: Deadline) -> Result<Duration, NodeError> {
+pub(crate) fn write_timeout(io: &Io, deadline: Deadline) -> Result<Duration, NodeError> {
     let late = || NodeError::Broken("the deadline has passed".to_owned());
     let left = deadline.left(io).ok_or_else(late)?;
     Ok(left.min(limits::PIPELINE_DEADLINE))
 }
 
 #[derive(Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     pub requests: AtomicU64,
     pub written_bytes: AtomicU64,
     pub read_bytes: AtomicU64,
@@ -122,18 +122,18 @@ pub struct Counters {
 }
 
 /// A connection may return to the pool only after all its replies were read.
-pub struct DataConn {
+pub(crate) struct DataConn {
     pub sender: RequestSender,
     pub receiver: ReplyReceiver,
 }
 
-pub struct RequestSender {
+pub(crate) struct RequestSender {
     pub addr: String,
     writer: WriteHalf,
     traffic: Arc<Counters>,
 }
 
-pub struct ReplyReceiver {
+pub(crate) struct ReplyReceiver {
     io: Io,
     addr: String,
     reader: BufReader<ReadHalf>,
@@ -144,7 +144,7 @@ pub struct ReplyReceiver {
 
 impl DataConn {
     /// `meter` counts the bytes of the new connection.
-    pub async fn connect(
+    pub(crate) async fn connect(
         io: &Io,
         addr: &str,
         traffic: &Arc<Counters>,
@@ -174,7 +174,7 @@ impl DataConn {
 
     /// Sends a request and reads its reply. A refused connection gets that before the request is sent, and is then
     /// closed by the DataNode.
-    pub async fn call(
+    pub(crate) async fn call(
         &mut self,
         message: &ToDataNode,
         body: &[u8],
@@ -190,7 +190,11 @@ impl DataConn {
 
 impl RequestSender {
     /// Has no timeout, so the caller must wait for an answer at the same time.
-    pub async fn send(&mut self, message: &ToDataNode, body: &[u8]) -> Result<(), NodeError> {
+    pub(crate) async fn send(
+        &mut self,
+        message: &ToDataNode,
+        body: &[u8],
+    ) -> Result<(), NodeError> {
         let (traffic, len) = (&self.traffic, body.len() as u64);
         traffic.requests.fetch_add(1, Ordering::Relaxed);
         traffic.written_bytes.fetch_add(len, Ordering::Relaxed);
@@ -208,7 +212,10 @@ impl RequestSender {
 
 impl ReplyReceiver {
     /// Waits for the next answer, until the connection has been idle for `within`.
-    pub async fn answer(&mut self, within: Duration) -> Result<(FromDataNode, Bytes), NodeError> {
+    pub(crate) async fn answer(
+        &mut self,
+        within: Duration,
+    ) -> Result<(FromDataNode, Bytes), NodeError> {
         let meter = self.reader.get_ref().meter();
         loop {
             let reading = read_message::<FromDataNode, _>(&mut self.reader);

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// One read of a file.
-pub struct Fetch<'a> {
+pub(crate) struct Fetch<'a> {
     pub meta: &'a Metadata,
     pub pool: &'a Pool,
     pub layout: &'a Layout,
@@ -37,7 +37,7 @@ pub struct Fetch<'a> {
 }
 
 /// A writer's view of a file's blocks, which is newer than the NameNode's.
-pub trait LocalBlocks: Sync {
+pub(crate) trait LocalBlocks: Sync {
     fn written(&self) -> Written;
     /// Adopts the block access tokens of newly located blocks.
     fn update_tokens(&self, locations: &Locations);
@@ -49,7 +49,7 @@ pub trait LocalBlocks: Sync {
 
 /// A snapshot of a writer's file length and blocks.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub(crate) struct Written {
     pub size: u64,
     pub block_size: u64,
     /// `blocks` lists every block of the file.
@@ -80,7 +80,7 @@ struct Started<'a> {
 
 impl<'a> Fetch<'a> {
     /// Reads a range, up to the end of the file. Holes read as zeros.
-    pub fn range(mut self, whole: Range<u64>) -> Boxed<'a, Result<Bytes, Error>> {
+    pub(crate) fn range(mut self, whole: Range<u64>) -> Boxed<'a, Result<Bytes, Error>> {
         Box::pin(async move {
             let (io, layout) = (&self.meta.io, self.layout);
             let what = Subject::ino("read", layout.ino);
@@ -139,7 +139,7 @@ impl<'a> Fetch<'a> {
     }
 
     /// Locates a range. The writer's blocks take precedence over the NameNode's.
-    pub async fn locations(&self, range: &Range<u64>) -> Result<Arc<Locations>, Error> {
+    pub(crate) async fn locations(&self, range: &Range<u64>) -> Result<Arc<Locations>, Error> {
         let Some(writer) = self.writer else {
             return self.layout.locations(self.meta, range.clone()).await;
         };
@@ -387,7 +387,7 @@ impl<'a> Fetch<'a> {
     }
 
     /// Orders replicas: local ones first, impaired and recently failed ones last, otherwise shuffled per reader.
-    pub fn nearest_first<'n>(&self, nodes: &'n [NodeAddr]) -> Vec<&'n NodeAddr> {
+    pub(crate) fn nearest_first<'n>(&self, nodes: &'n [NodeAddr]) -> Vec<&'n NodeAddr> {
         let mut nodes: Vec<&NodeAddr> = nodes.iter().collect();
         nodes.sort_by_key(|node| {
             let shuffled = (node.node.0 ^ self.seed)

@@ -8,7 +8,7 @@ use boomfs_io::Io;
 use boomfs_wire::{Impairment, NodeAddr, NodeId};
 use std::pin::pin;
 
-pub struct Health {
+pub(crate) struct Health {
     io: Io,
     state: Mutex<State>,
 }
@@ -21,7 +21,7 @@ struct State {
 }
 
 impl Health {
-    pub fn new(io: Io) -> Health {
+    pub(crate) fn new(io: Io) -> Health {
         Health {
             io,
             state: Mutex::default(),
@@ -36,28 +36,28 @@ impl Health {
         state
     }
 
-    pub fn note_wait(&self) {
+    pub(crate) fn note_wait(&self) {
         self.state.lock().has_waited = true;
     }
 
     /// Whether to ask the leader now.
-    pub fn take_due(&self) -> bool {
+    pub(crate) fn take_due(&self) -> bool {
         let mut state = self.current();
         std::mem::take(&mut state.has_waited) || !state.impaired.is_empty()
     }
 
-    pub fn update(&self, impaired: Vec<Impairment>) {
+    pub(crate) fn update(&self, impaired: Vec<Impairment>) {
         let mut state = self.state.lock();
         (state.impaired, state.expires_ns) =
             (impaired, self.io.mono_ns() + nanos(limits::HEALTH_AGE));
     }
 
-    pub fn is_impaired(&self, node: NodeId) -> bool {
+    pub(crate) fn is_impaired(&self, node: NodeId) -> bool {
         self.current().impaired.iter().any(|one| one.node == node)
     }
 
     /// The DataNodes that writes do without.
-    pub fn avoided(&self) -> Vec<NodeId> {
+    pub(crate) fn avoided(&self) -> Vec<NodeId> {
         let state = self.current();
         state
             .impaired
@@ -68,7 +68,7 @@ impl Health {
     }
 
     /// Lets writes use these DataNodes until the next update.
-    pub fn readmit(&self, nodes: &[NodeId]) {
+    pub(crate) fn readmit(&self, nodes: &[NodeId]) {
         self.state
             .lock()
             .impaired
@@ -76,7 +76,7 @@ impl Health {
     }
 
     /// Waits for a write to these members. Gives up and names one that is avoided, unless all of them are.
-    pub async fn unless_avoided<F: Future>(
+    pub(crate) async fn unless_avoided<F: Future>(
         &self,
         members: &[NodeAddr],
         write: F,
@@ -90,7 +90,7 @@ impl Health {
     }
 
     /// Waits for a write until `find` picks one of the avoided DataNodes.
-    pub async fn unless<F: Future>(
+    pub(crate) async fn unless<F: Future>(
         &self,
         find: impl Fn(&[NodeId]) -> Option<NodeId>,
         write: F,

@@ -12,7 +12,7 @@ const MAX_CREDIT: u32 = 2 * COST;
 const BUSY_RATE: f64 = 4e6;
 
 #[derive(Debug, Default)]
-pub struct Hedging {
+pub(crate) struct Hedging {
     /// The moving average of successful reads.
     latency: Duration,
     spent: u32,
@@ -26,7 +26,7 @@ impl Hedging {
     }
 
     /// True at most once in [`limits::HEDGE_DELAY`].
-    pub fn start_timer(&mut self, now_ns: u64) -> bool {
+    pub(crate) fn start_timer(&mut self, now_ns: u64) -> bool {
         let has_ended = self.timer_ends_ns <= now_ns;
         if has_ended {
             self.timer_ends_ns = now_ns + nanos(limits::HEDGE_DELAY);
@@ -34,18 +34,18 @@ impl Hedging {
         has_ended
     }
 
-    pub fn note_read(&mut self, took: Duration) {
+    pub(crate) fn note_read(&mut self, took: Duration) {
         self.latency = (7 * self.latency + took) / 8;
         self.spent = self.spent.saturating_sub(1);
     }
 
     /// A hedged read that ends the use of a slow DataNode costs nothing.
-    pub fn refund(&mut self) {
+    pub(crate) fn refund(&mut self) {
         self.spent = self.spent.saturating_sub(COST);
     }
 
     /// Whether to repeat a read that has waited so long, while its DataNode has sent so many bytes to this client.
-    pub fn admit(&mut self, waited: Duration, delivered: u64) -> bool {
+    pub(crate) fn admit(&mut self, waited: Duration, delivered: u64) -> bool {
         let is_overdue = waited >= limits::HEDGE_OVERDUE;
         // This adds no traffic.
         if is_overdue && delivered == 0 {

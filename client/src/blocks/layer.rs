@@ -17,9 +17,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 /// Asks all partitions to free space, and returns whether any may do so.
-pub type Reclaim = Box<dyn Fn() -> Boxed<'static, bool> + Send + Sync>;
+pub(crate) type Reclaim = Box<dyn Fn() -> Boxed<'static, bool> + Send + Sync>;
 
-pub struct Blocks {
+pub(crate) struct Blocks {
     pub meta: Arc<Metadata>,
     pub pool: Arc<Pool>,
     pub bundles: Arc<Bundles>,
@@ -35,7 +35,7 @@ pub struct Blocks {
 
 impl Blocks {
     /// DataNode connections are made through `io`. DataNodes know the cluster by the ID of its root partition.
-    pub fn new(
+    pub(crate) fn new(
         io: Io,
         meta: &Arc<Metadata>,
         cluster: ClusterId,
@@ -56,7 +56,7 @@ impl Blocks {
     }
 
     /// Finds or creates a file's location cache.
-    pub fn layout(&self, ino: Ino) -> Arc<Layout> {
+    pub(crate) fn layout(&self, ino: Ino) -> Arc<Layout> {
         let mut layouts = self.layouts.lock();
         if let Some(layout) = layouts.get(&ino).and_then(Weak::upgrade) {
             return layout;
@@ -67,27 +67,27 @@ impl Blocks {
     }
 
     /// Records a truncation that bypassed the writer.
-    pub fn resized(&self, ino: Ino, size: u64) {
+    pub(crate) fn resized(&self, ino: Ino, size: u64) {
         self.closed.lock().resized(ino, size);
         self.changed(ino);
     }
 
     /// Invalidates a file's cached locations and readahead.
-    pub fn changed(&self, ino: Ino) {
+    pub(crate) fn changed(&self, ino: Ino) {
         if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
             layout.forget();
         }
     }
 
     /// The NameNode reported this version of a file's contents.
-    pub fn observed(&self, ino: Ino, contents: u64) {
+    pub(crate) fn observed(&self, ino: Ino, contents: u64) {
         if let Some(layout) = self.layouts.lock().get(&ino).and_then(Weak::upgrade) {
             layout.observe(contents);
         }
     }
 
     /// Asks the leader for the impaired DataNodes. One of an earlier release refuses, which changes nothing.
-    pub async fn refresh_health(self: Arc<Self>) {
+    pub(crate) async fn refresh_health(self: Arc<Self>) {
         let deadline = Deadline::after(&self.meta.io, limits::HEALTH_AGE);
         let answer = self
             .meta
@@ -100,7 +100,7 @@ impl Blocks {
     }
 
     /// Drops idle connections, old commits and unused layouts.
-    pub fn prune(&self) {
+    pub(crate) fn prune(&self) {
         self.pool.expire_idle();
         let oldest_ns = self
             .meta

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// The block locations of a range of a file.
 #[derive(Clone, Debug, Default)]
-pub struct Locations {
+pub(crate) struct Locations {
     /// The file's length.
     pub size: u64,
     pub block_size: u64,
@@ -25,7 +25,7 @@ pub struct Locations {
 
 impl Locations {
     /// Fails with EIO if some of a range is lost.
-    pub fn require_not_lost(&self, ino: Ino, range: Range<u64>) -> Result<(), Error> {
+    pub(crate) fn require_not_lost(&self, ino: Ino, range: Range<u64>) -> Result<(), Error> {
         let overlaps = |(from, len): &&(u64, u64)| {
             *from < range.end && range.start < from.saturating_add(*len)
         };
@@ -39,7 +39,7 @@ impl Locations {
     }
 
     /// Converts the reply to [`ReadOp::Locate`].
-    pub fn of(ino: Ino, answer: Answer) -> Result<Locations, Error> {
+    pub(crate) fn of(ino: Ino, answer: Answer) -> Result<Locations, Error> {
         match answer {
             Answer::Blocks {
                 size,
@@ -70,7 +70,7 @@ struct CachedRange {
 
 /// The location cache of one file.
 #[derive(Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     pub ino: Ino,
     state: Mutex<(u64, CachedRange)>,
     /// The contents version in the attributes seen last.
@@ -78,7 +78,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    pub fn new(ino: Ino) -> Layout {
+    pub(crate) fn new(ino: Ino) -> Layout {
         Layout {
             ino,
             state: Mutex::default(),
@@ -87,19 +87,19 @@ impl Layout {
     }
 
     /// Grows when the file is known to have changed, which invalidates readahead.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.state.lock().0
     }
 
     /// Invalidates locations and readahead.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let mut state = self.state.lock();
         state.0 += 1;
         state.1 = CachedRange::default();
     }
 
     /// Invalidates the cache unless the contents version is unchanged.
-    pub fn observe(&self, contents: u64) {
+    pub(crate) fn observe(&self, contents: u64) {
         let mut seen = self.contents.lock();
         if seen.replace(contents) != Some(contents) {
             self.forget();
@@ -107,12 +107,12 @@ impl Layout {
     }
 
     /// Invalidates locations but keeps readahead.
-    pub fn expire(&self) {
+    pub(crate) fn expire(&self) {
         self.state.lock().1 = CachedRange::default();
     }
 
     /// Locates a range. Uses the cache if it is fresh and the range is within the cached file length.
-    pub async fn locations(
+    pub(crate) async fn locations(
         &self,
         meta: &Metadata,
         range: Range<u64>,
@@ -162,7 +162,7 @@ impl Layout {
 }
 
 /// The end offset of a read, or EINVAL if it starts beyond the maximum file size.
-pub fn read_end(ino: Ino, offset: u64, len: usize) -> Result<u64, Error> {
+pub(crate) fn read_end(ino: Ino, offset: u64, len: usize) -> Result<u64, Error> {
     if offset > limits::FILE_SIZE {
         let what = format!("read of inode {ino}");
         let why = "the offset exceeds the maximum file size of 2^63 - 1 bytes";
@@ -172,7 +172,7 @@ pub fn read_end(ino: Ino, offset: u64, len: usize) -> Result<u64, Error> {
 }
 
 /// The end offset of a write, or EFBIG if it exceeds the maximum number of blocks.
-pub fn check_written(
+pub(crate) fn check_written(
     verb: &'static str,
     ino: Ino,
     block_size: u64,
@@ -189,7 +189,12 @@ pub fn check_written(
 }
 
 /// The end offset of a range, or EFBIG if it exceeds the maximum file size.
-pub fn check_range(verb: &'static str, ino: Ino, offset: u64, len: u64) -> Result<u64, Error> {
+pub(crate) fn check_range(
+    verb: &'static str,
+    ino: Ino,
+    offset: u64,
+    len: u64,
+) -> Result<u64, Error> {
     match offset.checked_add(len) {
         Some(end) if end <= limits::FILE_SIZE => Ok(end),
         _ => {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The parameters of a new pipeline.
 #[derive(Clone, Debug)]
-pub struct PipelineParams {
+pub(crate) struct PipelineParams {
     pub block: BlockId,
     pub generation: Generation,
     /// The generation and length that existing replicas must have; `None` for a new block.
@@ -40,7 +40,7 @@ impl PipelineParams {
 }
 
 /// An open pipeline. Dropping it without [`Pipeline::close`] breaks its connection.
-pub struct Pipeline {
+pub(crate) struct Pipeline {
     pool: Arc<Pool>,
     conn: DataConn,
     /// The block's offset in the file.
@@ -57,7 +57,7 @@ pub struct Pipeline {
 
 /// The options of one packet.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PacketFlags {
+pub(crate) struct PacketFlags {
     /// Sync on every member before acknowledging.
     pub sync: bool,
     /// Close the pipeline in the same round trip.
@@ -65,11 +65,11 @@ pub struct PacketFlags {
 }
 
 impl PacketFlags {
-    pub const SYNC: PacketFlags = PacketFlags {
+    pub(crate) const SYNC: PacketFlags = PacketFlags {
         sync: true,
         close: false,
     };
-    pub const CLOSE: PacketFlags = PacketFlags {
+    pub(crate) const CLOSE: PacketFlags = PacketFlags {
         sync: false,
         close: true,
     };
@@ -86,7 +86,7 @@ fn refusals(failed: Vec<(NodeId, Failure)>) -> Failed {
 
 impl Pipeline {
     /// Opens a pipeline through all working `targets`, and reports those that failed.
-    pub async fn open(
+    pub(crate) async fn open(
         pool: &Arc<Pool>,
         opening: &PipelineParams,
         block_start: u64,
@@ -132,7 +132,7 @@ impl Pipeline {
     }
 
     /// Has all members adopt a new generation over the open connections. After an error the pipeline is unusable.
-    pub async fn reopen(
+    pub(crate) async fn reopen(
         &mut self,
         opening: &PipelineParams,
         deadline: Deadline,
@@ -148,7 +148,7 @@ impl Pipeline {
 
     /// Writes extents at block offsets and waits until every member acknowledges. After an error the pipeline is
     /// unusable.
-    pub async fn packet(
+    pub(crate) async fn packet(
         &mut self,
         packet: &[(u64, Bytes)],
         how: PacketFlags,
@@ -161,7 +161,7 @@ impl Pipeline {
 
     /// Sends the packets of a window without waiting for each acknowledgment, until the window is empty. After an error
     /// the pipeline is unusable.
-    pub async fn stream(
+    pub(crate) async fn stream(
         &mut self,
         window: &(impl Window + Sync),
         deadline: &mut Deadline,
@@ -201,12 +201,12 @@ impl Pipeline {
     }
 
     /// The time since the last call in which data was moving. It does not count against a deadline.
-    pub fn take_transfer_time(&mut self) -> Duration {
+    pub(crate) fn take_transfer_time(&mut self) -> Duration {
         std::mem::take(&mut self.conn.receiver.transfer_time)
     }
 
     /// Has every member copy a prefix of another block from its own disk.
-    pub async fn copy(
+    pub(crate) async fn copy(
         &mut self,
         original: &LocatedBlock,
         length: u64,
@@ -227,7 +227,7 @@ impl Pipeline {
     }
 
     /// Like [`Pipeline::copy`] for a whole block that no longer changes. The members share its storage.
-    pub async fn clone_block(
+    pub(crate) async fn clone_block(
         &mut self,
         original: &LocatedBlock,
         deadline: Deadline,
@@ -242,13 +242,13 @@ impl Pipeline {
     }
 
     /// Closes the pipeline, which finalizes its replicas.
-    pub async fn close(&mut self, deadline: Deadline) -> Result<(), Failed> {
+    pub(crate) async fn close(&mut self, deadline: Deadline) -> Result<(), Failed> {
         self.write(&[(ToDataNode::ClosePipeline, Bytes::new())], deadline)
             .await
     }
 
     /// Recovers the connection after a clean close.
-    pub fn into_conn(self) -> DataConn {
+    pub(crate) fn into_conn(self) -> DataConn {
         self.conn
     }
 
@@ -292,7 +292,7 @@ impl Pipeline {
 }
 
 /// The packets of [`Pipeline::stream`]. There is at least one.
-pub trait Window {
+pub(crate) trait Window {
     /// Waits for the next packet to send, as extents at block offsets.
     fn next(&self) -> impl Future<Output = Vec<(u64, Bytes)>> + Send;
 
@@ -331,7 +331,7 @@ fn head_failed(members: &[NodeAddr], error: NodeError) -> Failed {
 }
 
 /// Checksums data at a block offset, split at the block's chunk boundaries.
-pub fn checksums(offset: u64, bytes: &[u8]) -> Vec<u32> {
+pub(crate) fn checksums(offset: u64, bytes: &[u8]) -> Vec<u32> {
     let chunk = CHUNK as u64;
     let to_boundary = usize::try_from((chunk - offset % chunk) % chunk).unwrap_or(0);
     let (first, rest) = bytes.split_at(to_boundary.min(bytes.len()));

@@ -19,12 +19,12 @@ use std::time::Duration;
 
 /// A way to read that does not work with every DataNode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Feature {
+pub(crate) enum Feature {
     Chunks,
     ShortCircuit,
 }
 
-pub struct Pool {
+pub(crate) struct Pool {
     pub io: Io,
     pub cluster: ClusterId,
     /// Callers hold a permit from one of these while they use a connection.
@@ -52,7 +52,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    pub fn new(io: Io, cluster: ClusterId) -> Pool {
+    pub(crate) fn new(io: Io, cluster: ClusterId) -> Pool {
         Pool {
             budgets: Budgets::new(io.descriptor_limit().unwrap_or(u64::MAX)),
             meters: Mutex::default(),
@@ -73,7 +73,7 @@ impl Pool {
     }
 
     /// Records that the write path is not stalled.
-    pub fn note_progress(&self) {
+    pub(crate) fn note_progress(&self) {
         self.traffic
             .progress_ns
             .fetch_max(self.io.mono_ns(), Ordering::Relaxed);
@@ -81,7 +81,11 @@ impl Pool {
 
     /// Awaits something that is queued behind other writes. `None` if no write of this client makes progress for
     /// `span`.
-    pub async fn unless_stalled<F: Future>(&self, span: Duration, future: F) -> Option<F::Output> {
+    pub(crate) async fn unless_stalled<F: Future>(
+        &self,
+        span: Duration,
+        future: F,
+    ) -> Option<F::Output> {
         tokio::pin!(future);
         let mut left = span;
         loop {
@@ -95,7 +99,7 @@ impl Pool {
     }
 
     /// Frees descriptors after a shortage. One connection per DataNode stays, since a new one may be impossible.
-    pub fn note_shortage(&self, cause: &NodeError) {
+    pub(crate) fn note_shortage(&self, cause: &NodeError) {
         if !self.had_shortage() {
             tracing::warn!(
                 "waiting for file descriptors or memory: {cause}; if this persists, raise the limit (ulimit -n)"
@@ -110,13 +114,13 @@ impl Pool {
     }
 
     /// Whether descriptors or memory were short a moment ago.
-    pub fn had_shortage(&self) -> bool {
+    pub(crate) fn had_shortage(&self) -> bool {
         self.io.mono_ns() < self.short_until_ns.load(Ordering::Relaxed)
     }
 
     /// Sends a request and reads its reply. If a pooled connection turns out to be broken, retries once on a new one. A
     /// timeout is not retried.
-    pub fn call<'a>(
+    pub(crate) fn call<'a>(
         &'a self,
         addr: &'a str,
         message: &'a ToDataNode,
@@ -151,12 +155,12 @@ impl Pool {
     }
 
     /// The data part at an offset, if the block is known to be erasure-coded.
-    pub fn part_at(&self, at: &boomfs_wire::LocatedBlock, offset: u64) -> Option<DataPart> {
+    pub(crate) fn part_at(&self, at: &boomfs_wire::LocatedBlock, offset: u64) -> Option<DataPart> {
         self.stripes.part_at(at.block, offset, self.io.mono_ns())
     }
 
     /// The traffic of all connections to a DataNode.
-    pub fn meter(&self, addr: &str) -> Meter {
+    pub(crate) fn meter(&self, addr: &str) -> Meter {
         self.meters
             .lock()
             .entry(addr.to_owned())
@@ -174,7 +178,7 @@ impl Pool {
     }
 
     /// Closes connections that have been idle for too long.
-    pub fn expire_idle(&self) {
+    pub(crate) fn expire_idle(&self) {
         let now_ns = self.io.mono_ns();
         let mut idle = self.idle.lock();
         idle.retain(|(since_ns, _)| since_ns + nanos(limits::IDLE_TIMEOUT) >= now_ns);
@@ -191,7 +195,7 @@ impl Pool {
     }
 
     /// Pools a connection whose replies were all read.
-    pub fn put_back(&self, conn: DataConn) {
+    pub(crate) fn put_back(&self, conn: DataConn) {
         let now_ns = self.io.mono_ns();
         let mut idle = self.idle.lock();
         if idle.len() >= self.budgets.transfers.capacity() {
@@ -201,7 +205,7 @@ impl Pool {
     }
 
     /// Makes reads try a DataNode last for a while.
-    pub fn demote(&self, addr: &str) {
+    pub(crate) fn demote(&self, addr: &str) {
         let now_ns = self.io.mono_ns();
         let mut demoted = self.demoted.lock();
         demoted.retain(|_, until_ns| *until_ns > now_ns);
@@ -210,7 +214,7 @@ impl Pool {
 
     /// Orders the replicas of a block. It differs between clients, which spreads their load, but not between the
     /// reads of one client, which therefore find the block in the page cache.
-    pub fn seed_of(&self, ino: Ino, block_start: u64) -> u64 {
+    pub(crate) fn seed_of(&self, ino: Ino, block_start: u64) -> u64 {
         let mut hasher = DefaultHasher::new();
         (
             self.seed.get_or_init(|| self.io.random_u64()),
@@ -222,18 +226,18 @@ impl Pool {
     }
 
     /// Keeps reads from using a feature of a DataNode for a while.
-    pub fn note_lack(&self, node: NodeId, feature: Feature) {
+    pub(crate) fn note_lack(&self, node: NodeId, feature: Feature) {
         let until_ns = self.io.mono_ns() + nanos(limits::FEATURE_RETRY);
         self.lacking.lock().insert((node, feature), until_ns);
     }
 
-    pub fn lacks(&self, node: NodeId, feature: Feature) -> bool {
+    pub(crate) fn lacks(&self, node: NodeId, feature: Feature) -> bool {
         let until_ns = self.lacking.lock().get(&(node, feature)).copied();
         until_ns.is_some_and(|until_ns| until_ns > self.io.mono_ns())
     }
 
     /// Whether a DataNode failed recently.
-    pub fn is_demoted(&self, addr: &str) -> bool {
+    pub(crate) fn is_demoted(&self, addr: &str) -> bool {
         let demoted = self.demoted.lock();
         demoted
             .get(addr)
@@ -242,7 +246,7 @@ impl Pool {
 
     /// Excludes a DataNode that timed out, so that later blocks do not wait for it. Fast failures delay nothing and are
     /// ignored. Only the first timeout counts, since it may have used up the time of the members after it.
-    pub fn note_timeouts(&self, failed: &[(NodeId, NodeError)]) {
+    pub(crate) fn note_timeouts(&self, failed: &[(NodeId, NodeError)]) {
         let first = failed.iter().find(|(_, error)| error.is_timeout());
         if let Some((node, _)) = first {
             self.exclude(*node);
@@ -250,7 +254,7 @@ impl Pool {
     }
 
     /// Excludes a DataNode from writes for a while.
-    pub fn exclude(&self, node: NodeId) {
+    pub(crate) fn exclude(&self, node: NodeId) {
         let now_ns = self.io.mono_ns();
         let mut silent = self.silent.lock();
         silent.retain(|_, until_ns| *until_ns > now_ns);
@@ -258,14 +262,14 @@ impl Pool {
     }
 
     /// Ends the exclusion of these DataNodes, because all alternatives failed.
-    pub fn readmit(&self, nodes: &[NodeId]) {
+    pub(crate) fn readmit(&self, nodes: &[NodeId]) {
         self.health.readmit(nodes);
         let mut silent = self.silent.lock();
         silent.retain(|node, _| !nodes.contains(node));
     }
 
     /// The DataNodes that are excluded from writes.
-    pub fn silent(&self) -> Vec<NodeId> {
+    pub(crate) fn silent(&self) -> Vec<NodeId> {
         let now_ns = self.io.mono_ns();
         let silent = self.silent.lock();
         let still = silent.iter().filter(|(_, until_ns)| **until_ns > now_ns);
@@ -277,7 +281,7 @@ impl Pool {
     }
 
     /// The excluded members of a block. Empty if no member would remain.
-    pub fn excluded_among(&self, members: &[NodeAddr]) -> Vec<NodeId> {
+    pub(crate) fn excluded_among(&self, members: &[NodeAddr]) -> Vec<NodeId> {
         let mut silent = self.silent();
         silent.retain(|out| members.iter().any(|member| member.node == *out));
         if silent.len() == members.len() {

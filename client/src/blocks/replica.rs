@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// Reads and verifies a range of one replica. Returns the data, which is short if the replica is, and the replica's
 /// length.
-pub async fn read_replica(
+pub(crate) async fn read_replica(
     pool: &Pool,
     node: &NodeAddr,
     at: &LocatedBlock,
@@ -55,7 +55,7 @@ pub async fn read_replica(
 }
 
 /// The error for an answer without data. If the block is erasure-coded, the next read of it knows where to go.
-pub fn other_answer(
+pub(crate) fn other_answer(
     pool: &Pool,
     conn: DataConn,
     at: &LocatedBlock,
@@ -78,7 +78,7 @@ pub fn other_answer(
 }
 
 /// Asks the DataNode to verify a replica. No reply is read, so the connection is not reused.
-pub async fn report_corrupt(
+pub(crate) async fn report_corrupt(
     pool: &Pool,
     mut conn: DataConn,
     node: &NodeAddr,
@@ -97,7 +97,7 @@ pub async fn report_corrupt(
 }
 
 /// Verifies the checksums and returns the requested bytes.
-pub fn verified(
+pub(crate) fn verified(
     start: u64,
     checksums: &[u32],
     body: &Bytes,

@@ -37,7 +37,7 @@ fn extents(locations: &Locations) -> Vec<Extent> {
 }
 
 impl Fetch<'_> {
-    pub async fn seek(&self, what: Seek, offset: u64) -> Result<Option<u64>, Error> {
+    pub(crate) async fn seek(&self, what: Seek, offset: u64) -> Result<Option<u64>, Error> {
         let (mut from, mut renewed) = (offset, false);
         loop {
             let range = from..from.saturating_add(WINDOW).min(limits::FILE_SIZE);

@@ -15,17 +15,23 @@ struct Entry {
 }
 
 /// The data part at an offset of a block.
-pub struct DataPart {
+pub(crate) struct DataPart {
     /// Its end in the block.
     pub end: u64,
     pub holders: Vec<NodeId>,
 }
 
 #[derive(Default)]
-pub struct Stripes(Mutex<BTreeMap<BlockId, Entry>>);
+pub(crate) struct Stripes(Mutex<BTreeMap<BlockId, Entry>>);
 
 impl Stripes {
-    pub fn learn(&self, block: BlockId, part_bytes: u64, holders: Vec<Vec<NodeId>>, now_ns: u64) {
+    pub(crate) fn learn(
+        &self,
+        block: BlockId,
+        part_bytes: u64,
+        holders: Vec<Vec<NodeId>>,
+        now_ns: u64,
+    ) {
         let mut all = self.0.lock();
         if all.len() >= MAX_BLOCKS {
             all.clear();
@@ -42,7 +48,7 @@ impl Stripes {
     }
 
     /// `None` unless the block is known to be coded.
-    pub fn part_at(&self, block: BlockId, offset: u64, now_ns: u64) -> Option<DataPart> {
+    pub(crate) fn part_at(&self, block: BlockId, offset: u64, now_ns: u64) -> Option<DataPart> {
         let all = self.0.lock();
         let entry = all
             .get(&block)

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 /// The result of syncing one block.
 #[derive(Debug, Default)]
-pub struct SyncStatus {
+pub(crate) struct SyncStatus {
     /// The number of synced replicas.
     pub on_disk: usize,
     /// The replicas that failed or did not respond.
@@ -28,7 +28,7 @@ pub struct SyncStatus {
 
 impl SyncStatus {
     /// Whether every replica is on disk.
-    pub fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.on_disk > 0 && self.failed.is_empty()
     }
 }
@@ -40,7 +40,7 @@ fn is_on_disk(status: &HashMap<BlockId, SyncStatus>, at: &LocatedBlock) -> bool 
 }
 
 /// Syncs all replicas of these blocks, with batched requests to each DataNode.
-pub async fn sync_blocks<'a>(
+pub(crate) async fn sync_blocks<'a>(
     pool: &Arc<Pool>,
     blocks: impl Iterator<Item = &'a LocatedBlock>,
     deadline: Deadline,
@@ -133,7 +133,7 @@ async fn sync_replicas(
 
 impl Blocks {
     /// Stops tracking the blocks that are on disk on at least one DataNode. The NameNode repairs the other replicas.
-    pub async fn forget_synced(self: Arc<Self>, due: Vec<(Ino, Unsynced)>) {
+    pub(crate) async fn forget_synced(self: Arc<Self>, due: Vec<(Ino, Unsynced)>) {
         let blocks = due.iter().flat_map(|(_, blocks)| blocks.values());
         let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;
         let mut unconfirmed = Vec::new();
@@ -210,13 +210,13 @@ impl Blocks {
         Duration::from_nanos(until_ns.saturating_sub(self.meta.io.mono_ns()))
     }
 
-    pub fn may_have_inherited(&self) -> bool {
+    pub(crate) fn may_have_inherited(&self) -> bool {
         !self.inherited_for().is_zero()
     }
 
     /// Syncs what an earlier process may have written to a file. For all files, or if that fails, waits until the DataNodes
     /// have done so by themselves.
-    pub async fn sync_inherited(&self, ino: Option<Ino>) {
+    pub(crate) async fn sync_inherited(&self, ino: Option<Ino>) {
         if !self.may_have_inherited() {
             return;
         }
@@ -235,14 +235,14 @@ impl Blocks {
     }
 
     /// Syncs the data that earlier writers left unsynced. Returns false if a replica failed.
-    pub async fn sync_closed_file(&self, ino: Ino) -> bool {
+    pub(crate) async fn sync_closed_file(&self, ino: Ino) -> bool {
         let left = self.closed.lock().get(ino).cloned();
         let left = left.map(|blocks| (ino, blocks)).into_iter().collect();
         self.sync_closed(left).await.is_empty()
     }
 
     /// Syncs closed files and returns those for which a replica failed.
-    pub fn sync_closed(&self, files: Vec<(Ino, Unsynced)>) -> Boxed<'_, Vec<Ino>> {
+    pub(crate) fn sync_closed(&self, files: Vec<(Ino, Unsynced)>) -> Boxed<'_, Vec<Ino>> {
         Box::pin(async move {
             let blocks = files.iter().flat_map(|(_, blocks)| blocks.values());
             let status = sync_blocks(&self.pool, blocks, self.meta.deadline()).await;

@@ -9,14 +9,14 @@ use std::ops::Range;
 
 /// A file's last partial page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tail {
+pub(crate) struct Tail {
     start: u64,
     bytes: Bytes,
 }
 
 impl Tail {
     /// Records an acknowledged write, after which the file's length is `size`.
-    pub fn wrote(&mut self, offset: u64, bytes: &[u8], size: u64) {
+    pub(crate) fn wrote(&mut self, offset: u64, bytes: &[u8], size: u64) {
         let end = offset + bytes.len() as u64;
         let page = size - size % limits::PAGE;
         if end == size && offset <= page {
@@ -31,7 +31,7 @@ impl Tail {
     }
 
     /// Reads a range if it is fully cached.
-    pub fn read(&self, range: &Range<u64>) -> Option<Bytes> {
+    pub(crate) fn read(&self, range: &Range<u64>) -> Option<Bytes> {
         let at = |offset: u64| usize::try_from(offset.checked_sub(self.start)?).ok();
         let (from, to) = (at(range.start)?, at(range.end)?);
         (from < to && to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
@@ -40,11 +40,11 @@ impl Tail {
 
 /// The tails of closed files, with their [`Attr::contents`]. The oldest inodes are evicted first.
 #[derive(Default)]
-pub struct Tails(BTreeMap<Ino, (u64, Tail)>);
+pub(crate) struct Tails(BTreeMap<Ino, (u64, Tail)>);
 
 impl Tails {
     /// Caches the tail of a closed file.
-    pub fn keep(&mut self, ino: Ino, contents: u64, tail: Tail) {
+    pub(crate) fn keep(&mut self, ino: Ino, contents: u64, tail: Tail) {
         if tail.bytes.is_empty() {
             self.0.remove(&ino);
             return;
@@ -56,7 +56,7 @@ impl Tails {
     }
 
     /// Reads a range if it is fully cached and the file is unchanged.
-    pub fn read(&self, attr: &Attr, range: &Range<u64>) -> Option<Bytes> {
+    pub(crate) fn read(&self, attr: &Attr, range: &Range<u64>) -> Option<Bytes> {
         let (contents, tail) = self.0.get(&attr.ino)?;
         if *contents == attr.contents {
             tail.read(range)

@@ -5,11 +5,11 @@ use boomfs_wire::{Ino, LocatedBlock};
 use std::collections::BTreeMap;
 
 /// A file's unsynced blocks by offset, as last written.
-pub type Unsynced = BTreeMap<u64, LocatedBlock>;
+pub(crate) type Unsynced = BTreeMap<u64, LocatedBlock>;
 
 /// Closed files with unsynced blocks.
 #[derive(Debug, Default)]
-pub struct ClosedFiles {
+pub(crate) struct ClosedFiles {
     files: BTreeMap<Ino, Closed>,
     /// How many more small files to sync while they are closed.
     early_syncs: u8,
@@ -24,39 +24,39 @@ struct Closed {
 
 impl ClosedFiles {
     /// Whether further files must be synced on close.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.files.len() >= limits::UNSYNCED_FILES
     }
 
     /// Records that a rename had to wait for a sync. A program that replaces one file tends to replace more.
-    pub fn note_replacement(&mut self) {
+    pub(crate) fn note_replacement(&mut self) {
         self.early_syncs = limits::EARLY_SYNCS;
     }
 
     /// Whether to sync the small file that is being closed. That overlaps with its commit, unlike a sync at its rename.
-    pub fn take_early_sync(&mut self) -> bool {
+    pub(crate) fn take_early_sync(&mut self) -> bool {
         let left = self.early_syncs.checked_sub(1);
         self.early_syncs = left.unwrap_or(0);
         left.is_some()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
     /// Tracks the unsynced blocks of a finished writer.
-    pub fn insert(&mut self, ino: Ino, blocks: Unsynced, due_ns: u64) {
+    pub(crate) fn insert(&mut self, ino: Ino, blocks: Unsynced, due_ns: u64) {
         if !blocks.is_empty() {
             self.files.insert(ino, Closed { blocks, due_ns });
         }
     }
 
-    pub fn get(&self, ino: Ino) -> Option<&Unsynced> {
+    pub(crate) fn get(&self, ino: Ino) -> Option<&Unsynced> {
         self.files.get(&ino).map(|closed| &closed.blocks)
     }
 
     /// Hands a file's blocks over to a new writer.
-    pub fn take(&mut self, ino: Ino) -> Unsynced {
+    pub(crate) fn take(&mut self, ino: Ino) -> Unsynced {
         self.files
             .remove(&ino)
             .map(|closed| closed.blocks)
@@ -64,7 +64,7 @@ impl ClosedFiles {
     }
 
     /// Records a truncation.
-    pub fn resized(&mut self, ino: Ino, size: u64) {
+    pub(crate) fn resized(&mut self, ino: Ino, size: u64) {
         if let Some(closed) = self.files.get_mut(&ino) {
             cut(&mut closed.blocks, size);
             if closed.blocks.is_empty() {
@@ -73,7 +73,7 @@ impl ClosedFiles {
         }
     }
 
-    pub fn all(&self) -> Vec<(Ino, Unsynced)> {
+    pub(crate) fn all(&self) -> Vec<(Ino, Unsynced)> {
         self.files
             .iter()
             .map(|(ino, closed)| (*ino, closed.blocks.clone()))
@@ -81,7 +81,7 @@ impl ClosedFiles {
     }
 
     /// Returns the files that are due for a check, and reschedules them for `again_ns`.
-    pub fn due(&mut self, now_ns: u64, again_ns: u64) -> Vec<(Ino, Unsynced)> {
+    pub(crate) fn due(&mut self, now_ns: u64, again_ns: u64) -> Vec<(Ino, Unsynced)> {
         let due = self
             .files
             .iter_mut()
@@ -94,7 +94,7 @@ impl ClosedFiles {
     }
 
     /// Stops tracking synced blocks, unless they were written again since.
-    pub fn forget(&mut self, ino: Ino, synced: &Unsynced) {
+    pub(crate) fn forget(&mut self, ino: Ino, synced: &Unsynced) {
         if let Some(closed) = self.files.get_mut(&ino) {
             closed
                 .blocks
@@ -107,7 +107,7 @@ impl ClosedFiles {
 }
 
 /// Truncates a block list to a file length.
-pub fn cut(blocks: &mut Unsynced, size: u64) {
+pub(crate) fn cut(blocks: &mut Unsynced, size: u64) {
     blocks.retain(|start, at| {
         at.length = at.length.min(size.saturating_sub(*start));
         *start < size

@@ -12,7 +12,7 @@ use crate::retry::Deadline;
 use boomfs_wire::{Answer, Caller, LocatedBlock, ReadOp, errno};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub(crate) enum Fate {
     /// They are on a disk, or no longer a part of the file.
     Durable,
     /// A DataNode that may have them does not answer.
@@ -21,7 +21,7 @@ pub enum Fate {
 }
 
 impl Blocks {
-    pub async fn fate_of(&self, file: &LeasedFile) -> Result<Fate, Error> {
+    pub(crate) async fn fate_of(&self, file: &LeasedFile) -> Result<Fate, Error> {
         let (ino, written) = (file.attr.ino, file.span());
         let layout = Layout::new(ino);
         let found = match layout.locations(&self.meta, written.clone()).await {
@@ -66,7 +66,7 @@ impl Blocks {
     }
 
     /// Whether the NameNode has given up data of the file since the writes were committed.
-    pub async fn has_recorded_loss(&self, file: &LeasedFile) -> Result<bool, Error> {
+    pub(crate) async fn has_recorded_loss(&self, file: &LeasedFile) -> Result<bool, Error> {
         let (ino, deadline) = (file.attr.ino, self.meta.deadline());
         let op = ReadOp::LastLoss { ino };
         // Queued operations may be waiting for the caller.

@@ -211,19 +211,19 @@ impl Client {
         expect_done("revoke a certificate", &self.command(caller, op).await?)
     }
 
-    /// Registers a single-use join token for the role `part`, which expires after `life`. `limits` restricts the
+    /// Registers a single-use join token for the role `role`, which expires after `life`. `limits` restricts the
     /// resulting certificate. Fails with EINVAL for an unknown role.
     pub async fn make_token(
         &self,
         caller: &Caller,
         token: &[u8],
-        part: &str,
+        role: &str,
         life: Duration,
         limits: Option<Limits>,
     ) -> Result<(), Error> {
         let op = Op::MakeToken {
             digest: digest(token),
-            part: part.to_owned(),
+            role: role.to_owned(),
             life_ns: u64::try_from(life.as_nanos()).unwrap_or(u64::MAX),
             limits,
         };

@@ -10,13 +10,13 @@ impl Client {
     /// Requests a delegation for each directory that this client creates from now on. Operations in such a directory
     /// complete locally and are committed shortly afterwards, in order; see [`Client::settle`]. Access by another
     /// client recalls the delegation first, so it sees all changes.
-    pub fn borrow_directories(&self) {
+    pub fn delegate_new(&self) {
         self.router.configure("delegate new", |layers| {
             layers.meta.enable_delegations(false);
         });
     }
 
-    /// Like [`Client::borrow_directories`], and also requests existing directories in which this client makes several
+    /// Like [`Client::delegate_new`], and also requests existing directories in which this client makes several
     /// changes in quick succession. Another client's reads then cause only a flush, unless they are frequent. Returns
     /// false, and has no effect, if the client's certificate is restricted.
     pub fn delegate_all(&self) -> bool {

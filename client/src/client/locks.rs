@@ -113,16 +113,6 @@ impl Client {
         locks.conflicting_lock(ino, owner, lock).await
     }
 
-    #[doc(hidden)]
-    pub async fn lock_in_the_way(
-        &self,
-        ino: Ino,
-        owner: u64,
-        lock: FileLock,
-    ) -> Result<Option<HeldLock>, Error> {
-        self.conflicting_lock(ino, owner, lock).await
-    }
-
     /// A unique number of the NameNode's last grant of a lock on a file. Locks that are granted locally depend on it.
     #[doc(hidden)]
     pub fn last_lock_grant(&self, ino: Ino) -> u64 {

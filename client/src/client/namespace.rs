@@ -51,7 +51,7 @@ impl Client {
             at: at.clone(),
             mode: mode.into(),
             ino: Ino(0),
-            lend: false,
+            delegate: false,
         };
         expect_attr("mkdir", self.command(caller, op).await?)
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-pub struct BackgroundCloses {
+pub(crate) struct BackgroundCloses {
     meta: Arc<Metadata>,
     state: Mutex<Progress>,
     /// Notified when a background close ends.
@@ -69,7 +69,7 @@ impl Drop for BackgroundClose {
 }
 
 impl BackgroundCloses {
-    pub fn new(meta: Arc<Metadata>) -> BackgroundCloses {
+    pub(crate) fn new(meta: Arc<Metadata>) -> BackgroundCloses {
         BackgroundCloses {
             meta,
             state: Mutex::default(),
@@ -78,7 +78,7 @@ impl BackgroundCloses {
         }
     }
 
-    pub fn pause_until(&self, until_ns: u64) {
+    pub(crate) fn pause_until(&self, until_ns: u64) {
         let mut state = self.state.lock();
         state.pause_until_ns = state.pause_until_ns.max(until_ns);
     }
@@ -99,7 +99,7 @@ impl BackgroundCloses {
     }
 
     /// Waits for the closes that are in progress now.
-    pub async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let last = self.state.lock().last;
         let _urgent = self.meta.urgently();
         loop {
@@ -118,7 +118,7 @@ impl BackgroundCloses {
     }
 
     /// Counts a file from the journal of an earlier process as a background close.
-    pub fn adopt(self: &Arc<Self>, ino: Ino) -> BackgroundClose {
+    pub(crate) fn adopt(self: &Arc<Self>, ino: Ino) -> BackgroundClose {
         let mut state = self.state.lock();
         state.last += 1;
         let number = state.last;
@@ -132,7 +132,11 @@ impl BackgroundCloses {
     }
 
     /// Starts a background close, if the file qualifies.
-    pub async fn start(self: &Arc<Self>, table: &FileTable, ino: Ino) -> Option<BackgroundClose> {
+    pub(crate) async fn start(
+        self: &Arc<Self>,
+        table: &FileTable,
+        ino: Ino,
+    ) -> Option<BackgroundClose> {
         loop {
             let finished = self.finished.notified();
             let (_, writer) = table.writer(ino)?;
@@ -170,14 +174,14 @@ impl BackgroundCloses {
 
     /// Waits until the files closed and the operations completed so far are committed. Later work does not prolong the
     /// wait.
-    pub async fn flush(&self) {
+    pub(crate) async fn flush(&self) {
         self.wait().await;
         let _ = self.meta.wait_committed().await;
     }
 
     /// Handles a flush request. The other client may see operations that complete meanwhile, so those must not follow
     /// a close whose data is still missing.
-    pub async fn flush_for_reader(&self) {
+    pub(crate) async fn flush_for_reader(&self) {
         self.state.lock().flushes += 1;
         self.flush().await;
         self.meta.flushed();
@@ -186,7 +190,7 @@ impl BackgroundCloses {
     }
 
     /// Handles a recall of `dir`: waits for background closes, then returns all delegations.
-    pub async fn return_delegations(&self, dir: Ino) {
+    pub(crate) async fn return_delegations(&self, dir: Ino) {
         let _guard = self.returning.lock().await;
         if !self.meta.is_delegated(dir) {
             return;
@@ -196,7 +200,7 @@ impl BackgroundCloses {
     }
 
     /// The caller must have paused delegations.
-    pub async fn return_all(&self) {
+    pub(crate) async fn return_all(&self) {
         // A longer delay would cost the session.
         let _ = self
             .meta

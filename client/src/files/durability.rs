@@ -15,14 +15,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 /// Checks a partition's files for as long as they exist.
-pub struct Durability {
+pub(crate) struct Durability {
     files: Weak<Files>,
     /// When each file is checked next, monotonic ns.
     due_ns: tokio::sync::Mutex<BTreeMap<Ino, u64>>,
 }
 
 impl Durability {
-    pub fn start(files: &Arc<Files>) -> Arc<Durability> {
+    pub(crate) fn start(files: &Arc<Files>) -> Arc<Durability> {
         let (journal, io) = (files.meta.journal.clone(), files.meta.io.clone());
         let durability = Arc::new(Durability {
             files: Arc::downgrade(files),
@@ -44,7 +44,7 @@ impl Durability {
     }
 
     /// Runs a round of checks. With `is_urgent`, all files are synced now.
-    pub async fn check(&self, is_urgent: bool) {
+    pub(crate) async fn check(&self, is_urgent: bool) {
         let mut due_ns = self.due_ns.lock().await;
         if let Some(files) = self.files.upgrade() {
             files.check_files(&mut due_ns, is_urgent).await;

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 impl Files {
     /// With `keeps_locks`, the processes that hold the locks are still running.
-    pub async fn inherit(self: &Arc<Self>, keeps_locks: bool) {
+    pub(crate) async fn inherit(self: &Arc<Self>, keeps_locks: bool) {
         let meta = &self.meta;
         let until_ns = meta.io.mono_ns() + nanos(limits::UNSYNCED_AGE);
         self.blocks

@@ -20,7 +20,7 @@ use boomfs_wire::Ino;
 use std::sync::{Arc, Weak};
 
 /// Every open file refers to this, so recalls and write-back continue until the last handle is dropped.
-pub struct Files {
+pub(crate) struct Files {
     pub meta: Arc<Metadata>,
     pub blocks: Arc<Blocks>,
     pub table: Arc<FileTable>,
@@ -33,7 +33,7 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLockState>) -> Arc<Files> {
+    pub(crate) fn start(blocks: &Arc<Blocks>, shared: &Arc<SharedLockState>) -> Arc<Files> {
         let Blocks { meta, pool, .. } = &**blocks;
         let table = Arc::new(FileTable::new(Arc::clone(pool)));
         let closings = Arc::new(BackgroundCloses::new(Arc::clone(meta)));
@@ -64,12 +64,12 @@ impl Files {
     }
 
     /// Whether no file has a writer or unsynced data.
-    pub fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.blocks.pool.budgets.writers() == 0 && self.blocks.closed.lock().is_empty()
     }
 
     /// Starts to read a small file that had this version and size. A writer has newer data than the replicas.
-    pub fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
+    pub(crate) fn prefetch(&self, ino: Ino, contents: u64, size: u64) {
         if self.table.writer(ino).is_none() {
             self.prefetches.start(ino, contents, size);
         }

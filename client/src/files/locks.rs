@@ -10,6 +10,6 @@
 //! **Invariant:** a new lock holder sees the writes of earlier holders. Data is flushed before an unlock reaches the
 //! NameNode, and cached block locations are dropped when the NameNode grants a lock.
 
-pub mod manager;
-pub mod ranges;
+pub(crate) mod manager;
+pub(crate) mod ranges;
 mod state;

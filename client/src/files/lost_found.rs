@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const LIST: &str = "operations.txt";
 
-pub struct LostFound {
+pub(crate) struct LostFound {
     blocks: Arc<Blocks>,
     saving: tokio::sync::Mutex<()>,
 }
@@ -28,19 +28,19 @@ struct Saved {
 }
 
 impl LostFound {
-    pub fn new(blocks: Arc<Blocks>) -> LostFound {
+    pub(crate) fn new(blocks: Arc<Blocks>) -> LostFound {
         let saving = tokio::sync::Mutex::default();
         LostFound { blocks, saving }
     }
 
-    pub async fn save_unless_busy(&self) {
+    pub(crate) async fn save_unless_busy(&self) {
         if self.saving.try_lock().is_ok() {
             self.save().await;
         }
     }
 
     /// Returns when all conflicts are saved, or after an error. The journal keeps the rest for the next call.
-    pub async fn save(&self) {
+    pub(crate) async fn save(&self) {
         let _saving = self.saving.lock().await;
         let journal = &self.blocks.meta.journal;
         loop {

@@ -14,7 +14,7 @@ pub struct LeasePeriod {
 
 /// A group of opens that share a sticky error. It outlives the writers, each of which lasts for one lease.
 #[derive(Default)]
-pub struct Opens(pub(super) Mutex<OpenState>);
+pub(crate) struct Opens(pub(super) Mutex<OpenState>);
 
 #[derive(Default)]
 pub(super) struct OpenState {
@@ -32,42 +32,42 @@ pub(super) struct OpenState {
 
 impl Opens {
     /// Records an error. Only the first is kept.
-    pub fn fail(&self, error: &Error, has_lost: bool) {
+    pub(crate) fn fail(&self, error: &Error, has_lost: bool) {
         let mut state = self.0.lock();
         state.failed.get_or_insert_with(|| error.clone());
         state.has_lost |= has_lost;
     }
 
     /// Records the loss of the session and its lease.
-    pub fn lose(&self, error: &Error, has_lost: bool) {
+    pub(crate) fn lose(&self, error: &Error, has_lost: bool) {
         self.fail(error, has_lost);
         self.0.lock().retired = true;
     }
 
-    pub fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         self.0.lock().failed.clone().map_or(Ok(()), Err)
     }
 
     /// Returns the sticky error only if data was lost.
-    pub fn check_lost(&self) -> Result<(), Error> {
+    pub(crate) fn check_lost(&self) -> Result<(), Error> {
         let state = self.0.lock();
         let failed = state.failed.clone().filter(|_| state.has_lost);
         failed.map_or(Ok(()), Err)
     }
 
-    pub fn note(&self, turn: LeasePeriod) {
+    pub(crate) fn note(&self, turn: LeasePeriod) {
         self.0.lock().turn = turn;
     }
 
-    pub fn last_turn(&self) -> LeasePeriod {
+    pub(crate) fn last_turn(&self) -> LeasePeriod {
         self.0.lock().turn
     }
 
-    pub fn is_stream(&self) -> bool {
+    pub(crate) fn is_stream(&self) -> bool {
         self.0.lock().stream.is_some()
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.lock().count > 0
     }
 }

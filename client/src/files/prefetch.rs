@@ -36,19 +36,19 @@ impl Prefetch {
     }
 }
 
-pub struct Prefetches {
+pub(crate) struct Prefetches {
     blocks: Arc<Blocks>,
     files: Mutex<BTreeMap<Ino, Prefetch>>,
 }
 
 impl Prefetches {
-    pub fn new(blocks: Arc<Blocks>) -> Prefetches {
+    pub(crate) fn new(blocks: Arc<Blocks>) -> Prefetches {
         let files = Mutex::default();
         Prefetches { blocks, files }
     }
 
     /// Starts to read a file that had this version and size, unless it is large or a budget is running low.
-    pub fn start(&self, ino: Ino, contents: u64, size: u64) {
+    pub(crate) fn start(&self, ino: Ino, contents: u64, size: u64) {
         let (budgets, io) = (&self.blocks.pool.budgets, &self.blocks.meta.io);
         let asked_ns = io.mono_ns();
         let mut files = self.files.lock();
@@ -90,7 +90,7 @@ impl Prefetches {
     }
 
     /// Reads from the prefetch of this version of a file. After `None`, the caller must read from the replicas.
-    pub async fn read(
+    pub(crate) async fn read(
         &self,
         ino: Ino,
         contents: u64,
@@ -124,7 +124,7 @@ impl Prefetches {
     }
 
     /// Frees what was not read in time.
-    pub fn prune(&self) {
+    pub(crate) fn prune(&self) {
         let now_ns = self.blocks.meta.io.mono_ns();
         self.files.lock().retain(|_, file| file.is_fresh(now_ns));
     }

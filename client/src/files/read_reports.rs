@@ -31,7 +31,7 @@ struct State {
     is_scheduled: bool,
 }
 
-pub struct ReadReports {
+pub(crate) struct ReadReports {
     meta: Arc<Metadata>,
     state: Mutex<State>,
     /// Held while reads are on their way.
@@ -39,7 +39,7 @@ pub struct ReadReports {
 }
 
 impl ReadReports {
-    pub fn new(meta: Arc<Metadata>) -> ReadReports {
+    pub(crate) fn new(meta: Arc<Metadata>) -> ReadReports {
         ReadReports {
             meta,
             state: Mutex::default(),
@@ -47,7 +47,7 @@ impl ReadReports {
         }
     }
 
-    pub fn note(self: &Arc<Self>, ino: Ino, atime_age: Option<Duration>) {
+    pub(crate) fn note(self: &Arc<Self>, ino: Ino, atime_age: Option<Duration>) {
         let (io, sets_atime) = (&self.meta.io, atime_age.is_some());
         let at_ns = atime_age.map_or(0, |age| self.meta.stamp_read(ino, age));
         let (day, mono_ns) = (io.now_ns() / DAY_NS, io.mono_ns());
@@ -83,7 +83,7 @@ impl ReadReports {
     }
 
     /// Sends the pending reads once. They stay pending until the NameNode has nothing left to log for them.
-    pub async fn send(&self) {
+    pub(crate) async fn send(&self) {
         let _sending = self.sending.lock().await;
         let mut all = Vec::from_iter(std::mem::take(&mut self.state.lock().pending));
         all.sort_unstable();

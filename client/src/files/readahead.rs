@@ -23,14 +23,14 @@ struct Request<W> {
 }
 
 /// A part of a read.
-pub struct Part<W> {
+pub(crate) struct Part<W> {
     pub wanted: Range<u64>,
     /// The window that has it, with its offset. Without one, the caller fetches the part.
     pub window: Option<(u64, W)>,
 }
 
 /// `W` is the handle of a window, in flight or complete.
-pub struct Readahead<W> {
+pub(crate) struct Readahead<W> {
     /// The layout version that the requests belong to.
     version: u64,
     /// Disjoint, by offset.
@@ -46,7 +46,7 @@ pub struct Readahead<W> {
 }
 
 impl<W: Clone> Readahead<W> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Readahead {
             version: 0,
             requests: BTreeMap::new(),
@@ -57,28 +57,28 @@ impl<W: Clone> Readahead<W> {
         }
     }
 
-    pub fn windows(&self) -> impl Iterator<Item = &W> {
+    pub(crate) fn windows(&self) -> impl Iterator<Item = &W> {
         self.requests
             .values()
             .filter_map(|request| request.window.as_ref())
     }
 
     /// Drops the windows of other versions of the file.
-    pub fn set_version(&mut self, version: u64) {
+    pub(crate) fn set_version(&mut self, version: u64) {
         if std::mem::replace(&mut self.version, version) != version {
             self.requests.clear();
         }
     }
 
     /// Drops windows that are too old to be served.
-    pub fn expire(&mut self, now_ns: u64) {
+    pub(crate) fn expire(&mut self, now_ns: u64) {
         let oldest_ns = now_ns.saturating_sub(nanos(limits::LAYOUT_AGE));
         self.requests
             .retain(|_, request| request.asked_ns >= oldest_ns);
     }
 
     /// Estimates the link from a fetch, during which `bytes` were in flight.
-    pub fn record_fetch(&mut self, bytes: u64, took_ns: u64) {
+    pub(crate) fn record_fetch(&mut self, bytes: u64, took_ns: u64) {
         let estimate =
             bytes.saturating_mul(nanos(limits::LAYOUT_AGE) / 2) / took_ns.max(1) / WINDOW;
         self.affordable = match took_ns < nanos(limits::QUICK_FETCH) {
@@ -89,7 +89,7 @@ impl<W: Clone> Readahead<W> {
 
     /// Records a read, starts the windows that are due, and returns the parts of the read in order. `in_flight` bytes
     /// are still being fetched for this reader.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         range: Range<u64>,
         now_ns: u64,

@@ -31,14 +31,14 @@ use std::sync::{Arc, Weak};
 use tokio::sync::OwnedRwLockReadGuard;
 
 /// Keeps a writer from finishing.
-pub type Gate = OwnedRwLockReadGuard<()>;
+pub(crate) type Gate = OwnedRwLockReadGuard<()>;
 
 /// A writer and the slot that it occupies.
-pub type Occupied = (Arc<Slot>, Arc<Writer>);
+pub(crate) type Occupied = (Arc<Slot>, Arc<Writer>);
 
 /// The writer and the opens of one file.
 #[derive(Default)]
-pub struct Slot {
+pub(crate) struct Slot {
     /// Serializes acquiring and releasing the lease.
     pub lease_lock: tokio::sync::Mutex<()>,
     current: Mutex<Option<Arc<Writer>>>,
@@ -47,7 +47,7 @@ pub struct Slot {
 
 impl Slot {
     /// Adds an open.
-    pub fn open(&self) -> Arc<Opens> {
+    pub(crate) fn open(&self) -> Arc<Opens> {
         self.forget_lost();
         let mut opens = self.opens.lock();
         if opens.0.lock().retired {
@@ -58,7 +58,7 @@ impl Slot {
     }
 
     /// Removes an open and returns whether it was the last.
-    pub fn close(&self, of: &Opens) -> bool {
+    pub(crate) fn close(&self, of: &Opens) -> bool {
         // Keeps new opens from joining the group meanwhile.
         let _opens = self.opens.lock();
         let mut state = of.0.lock();
@@ -69,18 +69,18 @@ impl Slot {
     }
 
     /// Fails if the last writers lost data. Readers see the error until the file is opened for writing again.
-    pub fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         self.opens.lock().check_lost()
     }
 
     /// The current writer.
-    pub fn current(&self) -> Option<Arc<Writer>> {
+    pub(crate) fn current(&self) -> Option<Arc<Writer>> {
         self.current.lock().clone()
     }
 
     /// Runs a call that may have to wait for the file's background close. If it does wait, commands are sent without
     /// the batching delay until it ends.
-    pub async fn in_foreground<F: Future + Unpin>(&self, mut call: F) -> F::Output {
+    pub(crate) async fn in_foreground<F: Future + Unpin>(&self, mut call: F) -> F::Output {
         let Some(writer) = self
             .current()
             .filter(|writer| writer.is_closing_in_background())
@@ -98,7 +98,7 @@ impl Slot {
         .await
     }
 
-    pub fn enter(&self, writer: &Arc<Writer>) {
+    pub(crate) fn enter(&self, writer: &Arc<Writer>) {
         if self.current.lock().replace(Arc::clone(writer)).is_none() {
             writer.pool.budgets.writers.fetch_add(1, Ordering::Relaxed);
         }
@@ -116,7 +116,7 @@ impl Slot {
         }
     }
 
-    pub async fn lock_lease(
+    pub(crate) async fn lock_lease(
         &self,
         io: &Io,
         deadline: Deadline,
@@ -132,7 +132,7 @@ impl Slot {
     }
 
     /// Removes the writer after a conflict, or if it has lost its lease and the journal has no writes for it to store.
-    pub fn forget_lost(&self) {
+    pub(crate) fn forget_lost(&self) {
         let is_lost = |writer: &Arc<Writer>| {
             let has_conflict = writer.is_journaled() && writer.state().failed.is_some();
             (has_conflict || !writer.is_current()) && !writer.has_ended()
@@ -149,7 +149,7 @@ impl Slot {
     }
 
     /// Repeats a step while it fails in a way that leaves the writer's data in the journal and can pass by itself.
-    pub async fn patiently<F>(&self, step: impl Fn() -> F) -> Result<(), Error>
+    pub(crate) async fn patiently<F>(&self, step: impl Fn() -> F) -> Result<(), Error>
     where
         F: Future<Output = Result<(), Error>>,
     {
@@ -168,7 +168,7 @@ impl Slot {
 
     /// Finishes a writer that no open uses any more, however long that takes. After an error for lack of space, that
     /// goes on in the background.
-    pub async fn retire(self: &Arc<Self>, writer: &Arc<Writer>) -> Result<(), Error> {
+    pub(crate) async fn retire(self: &Arc<Self>, writer: &Arc<Writer>) -> Result<(), Error> {
         let result = self.patiently(|| self.end_if_current(writer)).await;
         if result.is_err() && writer.is_retrying() {
             let (slot, writer) = (Arc::clone(self), Arc::clone(writer));
@@ -193,7 +193,7 @@ impl Slot {
     }
 
     /// Finishes and removes a writer. The caller must hold `lease_lock`.
-    pub fn end<'a>(&'a self, writer: &'a Arc<Writer>) -> Boxed<'a, Result<(), Error>> {
+    pub(crate) fn end<'a>(&'a self, writer: &'a Arc<Writer>) -> Boxed<'a, Result<(), Error>> {
         Box::pin(async move {
             let result = writer.finish().await;
             if !writer.has_ended() {
@@ -235,7 +235,7 @@ impl Slot {
     }
 
     /// Flushes the current writer, if any.
-    pub async fn flush_with(&self, opens: &Opens, how: Flush) -> Result<(), Error> {
+    pub(crate) async fn flush_with(&self, opens: &Opens, how: Flush) -> Result<(), Error> {
         match self.turn(opens).await? {
             Some((writer, _gate)) => writer.flush_with(how).await,
             None => Ok(()),
@@ -243,20 +243,20 @@ impl Slot {
     }
 }
 
-pub struct FileTable {
+pub(crate) struct FileTable {
     pool: Arc<Pool>,
     /// A slot lives while a reader, a writer or an operation refers to it.
     slots: Mutex<BTreeMap<Ino, Weak<Slot>>>,
 }
 
 impl FileTable {
-    pub fn new(pool: Arc<Pool>) -> FileTable {
+    pub(crate) fn new(pool: Arc<Pool>) -> FileTable {
         let slots = Mutex::default();
         FileTable { pool, slots }
     }
 
     /// Finds or creates a file's slot.
-    pub fn slot(&self, ino: Ino) -> Arc<Slot> {
+    pub(crate) fn slot(&self, ino: Ino) -> Arc<Slot> {
         let mut slots = self.slots.lock();
         let slot = slots.entry(ino).or_default();
         slot.upgrade().unwrap_or_else(|| {
@@ -266,19 +266,19 @@ impl FileTable {
         })
     }
 
-    pub fn writer(&self, ino: Ino) -> Option<Occupied> {
+    pub(crate) fn writer(&self, ino: Ino) -> Option<Occupied> {
         let slot = self.slots.lock().get(&ino)?.upgrade()?;
         let writer = slot.current()?;
         Some((slot, writer))
     }
 
     /// The file's writer, if its lease is still valid.
-    pub fn lease_holder(&self, ino: Ino) -> Option<Arc<Writer>> {
+    pub(crate) fn lease_holder(&self, ino: Ino) -> Option<Arc<Writer>> {
         let (_, writer) = self.writer(ino)?;
         Some(writer).filter(|writer| writer.is_current())
     }
 
-    pub fn writers(&self) -> Vec<Occupied> {
+    pub(crate) fn writers(&self) -> Vec<Occupied> {
         // Avoids scanning the slots of readers, which may be many.
         if self.pool.budgets.writers() == 0 {
             return Vec::new();
@@ -295,7 +295,7 @@ impl FileTable {
             .collect()
     }
 
-    pub fn prune(&self) {
+    pub(crate) fn prune(&self) {
         self.slots.lock().retain(|_, slot| slot.strong_count() > 0);
     }
 }

@@ -10,7 +10,7 @@ use boomfs_wire::{Ino, errno};
 use std::collections::VecDeque;
 
 /// Runs `work` in its own task, so that canceling the caller cannot lose data in flight.
-pub fn run_detached<T: Send + 'static>(
+pub(crate) fn run_detached<T: Send + 'static>(
     what: &'static str,
     ino: Ino,
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
@@ -26,14 +26,14 @@ pub fn run_detached<T: Send + 'static>(
 }
 
 /// Flushes the data written so far. Unlike an ordinary flush, it ends even if writes keep arriving.
-pub fn flush_before((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>> {
+pub(crate) fn flush_before((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>> {
     run_detached("flush", writer.ino, async move {
         slot.flush_with(&writer.opens, Flush::Before).await
     })
 }
 
 /// Finishes a file's writer even if the file is still open.
-pub fn force_close((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>> {
+pub(crate) fn force_close((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>> {
     run_detached("close", writer.ino, async move {
         let _guard = slot.lease_lock.lock().await;
         match slot.current() {
@@ -45,7 +45,7 @@ pub fn force_close((slot, writer): Occupied) -> Boxed<'static, Result<(), Error>
 
 /// Flushes files, a bounded number at a time, and returns the first error after all have ended. `flush` must start its
 /// work when called, without being polled.
-pub async fn flush_many<T, R>(
+pub(crate) async fn flush_many<T, R>(
     writers: Vec<T>,
     flush: fn(T) -> Boxed<'static, Result<R, Error>>,
 ) -> Result<(), Error> {

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-pub struct Writeback {
+pub(crate) struct Writeback {
     pool: Arc<Pool>,
     table: Arc<FileTable>,
     journal: Journal,
@@ -28,7 +28,7 @@ struct Queue {
 }
 
 impl Writeback {
-    pub fn new(pool: Arc<Pool>, table: Arc<FileTable>, journal: Journal) -> Writeback {
+    pub(crate) fn new(pool: Arc<Pool>, table: Arc<FileTable>, journal: Journal) -> Writeback {
         Writeback {
             pool,
             table,
@@ -51,7 +51,7 @@ impl Writeback {
     }
 
     /// Rebuilds the queue and starts workers for it.
-    pub fn schedule(self: &Arc<Self>) {
+    pub(crate) fn schedule(self: &Arc<Self>) {
         let writers = self.table.writers();
         let mut due: Vec<_> = writers
             .iter()
@@ -89,7 +89,7 @@ impl Writeback {
     }
 
     /// Starts write-back early if the dirty budget is running low.
-    pub fn reclaim_memory(self: &Arc<Self>) {
+    pub(crate) fn reclaim_memory(self: &Arc<Self>) {
         if !self.is_low_on_memory() || std::mem::replace(&mut self.queue.lock().is_reclaiming, true)
         {
             return;

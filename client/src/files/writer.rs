@@ -1,21 +1,21 @@
 //! The writer of one file, which exists while the client holds the file's write lease.
 
 mod attempt;
-pub mod buffer;
+pub(crate) mod buffer;
 mod cache;
 mod commit;
-pub mod copy;
+pub(crate) mod copy;
 mod dirty;
-pub mod flush;
+pub(crate) mod flush;
 mod outage;
 mod overwrite;
 mod read;
 mod recovery;
 mod reservation;
 mod resize;
-pub mod restart;
+pub(crate) mod restart;
 mod sender;
-pub mod shared;
+pub(crate) mod shared;
 mod space;
 mod state;
 mod unshare;

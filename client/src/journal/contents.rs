@@ -13,7 +13,7 @@ use std::ops::Range;
 
 /// What may have happened to the object of an entry without this client's knowledge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Doubt {
+pub(crate) enum Doubt {
     /// Nothing, because the session has kept its lease or delegation.
     #[default]
     None,
@@ -27,7 +27,7 @@ pub enum Doubt {
 
 /// The data of one write.
 #[derive(Clone, Debug)]
-pub struct Extent {
+pub(crate) struct Extent {
     /// Where the data starts in the journal.
     pub position: Position,
     /// Without the file's shift.
@@ -40,7 +40,7 @@ pub struct Extent {
 
 /// Unsynced overwrites that no new generation may cover. Only their writer can tell whether the replicas have lost them.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct OpenOverwrites {
+pub(crate) struct OpenOverwrites {
     /// The writes after this one can be applied again.
     after: Position,
     /// What may have happened to the file since.
@@ -49,7 +49,7 @@ pub struct OpenOverwrites {
 
 /// A file whose lease the session holds, or that has writes to store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LeasedFile {
+pub(crate) struct LeasedFile {
     /// The version to which the writes apply.
     pub attr: Attr,
     pub caller: Option<Caller>,
@@ -85,7 +85,7 @@ pub struct LeasedFile {
 
 /// Something that could not be applied, and is not saved yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Conflict {
+pub(crate) struct Conflict {
     pub owner: Caller,
     pub text: String,
     pub file: Option<LeasedFile>,
@@ -93,7 +93,7 @@ pub struct Conflict {
 
 /// The journal's contents for one partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     pub identity: Option<Identity>,
     /// A request to reclaim the session has no reply.
     pub is_reclaiming: bool,
@@ -112,7 +112,7 @@ pub struct Backlog {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Contents {
+pub(crate) struct Contents {
     pub partitions: BTreeMap<u32, Backlog>,
     /// The partitions and results of the commands, and the offsets of the appends, whose requests may have no reply yet.
     pub answers: BTreeMap<u64, (u32, Answer)>,
@@ -124,7 +124,7 @@ pub struct Contents {
 
 /// The writes that are not stored, or not on disk.
 #[derive(Debug, Default)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// Their number in each segment.
     pub segments: BTreeMap<u64, usize>,
     pub writes: usize,
@@ -177,27 +177,27 @@ impl LeasedFile {
         }
     }
 
-    pub fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         !self.extents.is_empty()
     }
 
     /// Whether the writes may have been made under a lock on this file.
-    pub fn is_under(&self, lock: Ino) -> bool {
+    pub(crate) fn is_under(&self, lock: Ino) -> bool {
         self.locks.contains(&lock) || self.locks.contains(&KernelCall::ANY_LOCK)
     }
 
-    pub fn offset_of(&self, extent: &Extent) -> u64 {
+    pub(crate) fn offset_of(&self, extent: &Extent) -> u64 {
         extent.offset.saturating_add(self.shift).cast_unsigned()
     }
 
     /// From the lowest to the highest byte of the writes.
-    pub fn span(&self) -> Range<u64> {
+    pub(crate) fn span(&self) -> Range<u64> {
         let start = self.ranges().map(|range| range.start).min();
         start.unwrap_or(0)..self.ranges().map(|range| range.end).max().unwrap_or(0)
     }
 
     /// The lowest offset from which the writes restore the file up to the end of `attr`, with its holes.
-    pub fn covered_from(&self) -> u64 {
+    pub(crate) fn covered_from(&self) -> u64 {
         let mut ranges = Vec::from_iter(self.ranges());
         ranges.sort_by_key(|range| std::cmp::Reverse(range.end));
         let extend = |from: u64, range: Range<u64>| {
@@ -267,13 +267,13 @@ impl LeasedFile {
 
 impl Backlog {
     /// Whether the cluster lacks anything that was acknowledged.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.operations.is_empty()
             && self.conflicts.is_empty()
             && !self.files.values().any(LeasedFile::has_writes)
     }
 
-    pub fn has_open_overwrites(&self, ino: Ino) -> bool {
+    pub(crate) fn has_open_overwrites(&self, ino: Ino) -> bool {
         let kept = self.unsynced.get(&ino);
         kept.is_some_and(|kept| kept.open_overwrites.is_some())
     }
@@ -521,7 +521,7 @@ impl Backlog {
 impl Contents {
     /// Applies the record at `position`. For a write, that is the position of its data, and `data` is present if it could
     /// not be put there.
-    pub fn apply(&mut self, record: Record, position: Position, data: Option<Bytes>) {
+    pub(crate) fn apply(&mut self, record: Record, position: Position, data: Option<Bytes>) {
         match record {
             Record::Partition(number, change) => self.change(number, change, position, data),
             Record::Replied(call) => {
@@ -534,7 +534,7 @@ impl Contents {
     }
 
     /// Finds a write of a segment before the checkpoint again, which has only the positions that bound them.
-    pub fn index(&mut self, partition: u32, write: &Write, position: Position) {
+    pub(crate) fn index(&mut self, partition: u32, write: &Write, position: Position) {
         let Some(backlog) = self.partitions.get_mut(&partition) else {
             return;
         };

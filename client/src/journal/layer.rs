@@ -66,7 +66,7 @@ pub struct JournalStats {
 }
 
 /// A write that is about to be buffered.
-pub struct NewWrite<'a> {
+pub(crate) struct NewWrite<'a> {
     pub caller: &'a Caller,
     /// The file's last committed attributes.
     pub attr: &'a Attr,

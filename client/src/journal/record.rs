@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 /// Where a record starts. Later records have higher positions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Position {
+pub(crate) struct Position {
     pub segment: u64,
     pub offset: u64,
 }
 
 /// What resumes a session.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub cluster: ClusterId,
     pub session: SessionId,
     pub nonce: u64,
@@ -22,7 +22,7 @@ pub struct Identity {
 
 /// What an operation found when it completed. If the delegation is lost, it is applied only if that still holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Precondition {
+pub(crate) struct Precondition {
     /// The entries that it moves or removes, and those that it needs to be free.
     pub entries: Vec<(At, Option<Ino>)>,
     /// The mode, owner and group that it replaces.
@@ -31,7 +31,7 @@ pub struct Precondition {
 
 /// A command that completed under a delegation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Operation {
+pub(crate) struct Operation {
     pub caller: Caller,
     pub op: Op,
     pub at_ns: i64,
@@ -43,7 +43,7 @@ pub struct Operation {
 
 /// What the success of a command settles.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Mark {
+pub(crate) struct Mark {
     pub operation: Option<Position>,
     /// The kernel's request.
     pub call: Option<u64>,
@@ -53,7 +53,7 @@ pub struct Mark {
 
 /// A command that has a sequence number.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Sent {
+pub(crate) struct Sent {
     pub caller: Caller,
     pub op: Op,
     pub expected: Vec<(At, Ino)>,
@@ -63,7 +63,7 @@ pub struct Sent {
 
 /// A write. Its data follows the record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Write {
+pub(crate) struct Write {
     pub ino: Ino,
     /// Without the file's shift.
     pub offset: i64,
@@ -95,7 +95,7 @@ pub struct OpenHandle {
 
 /// A range that a process has locked through a handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lock {
+pub(crate) struct Lock {
     pub handle: u64,
     pub owner: u64,
     pub pid: u32,
@@ -104,7 +104,7 @@ pub struct Lock {
 
 /// A change in one partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Change {
+pub(crate) enum Change {
     SessionOpened(Identity),
     /// The session is about to be reclaimed. Only the reply tells what it has lost.
     Reclaiming,
@@ -156,7 +156,7 @@ pub enum Change {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Record {
+pub(crate) enum Record {
     Partition(u32, Change),
     /// The kernel has the reply to this request.
     Replied(u64),

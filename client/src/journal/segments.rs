@@ -19,7 +19,7 @@ const SUFFIX: &str = ".journal";
 
 /// Where a segment is. The value is the lowest bit of its number.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Medium {
+pub(crate) enum Medium {
     Disk = 0,
     /// The spare directory, while the disk cannot be written.
     Memory = 1,
@@ -36,7 +36,7 @@ impl Medium {
 
 /// The directory of a journal.
 #[derive(Clone)]
-pub struct Directory {
+pub(crate) struct Directory {
     pub io: Io,
     pub path: PathBuf,
     pub spare: Option<PathBuf>,
@@ -77,7 +77,7 @@ impl Directory {
     }
 
     /// The data of writes, which must be in the order of their positions.
-    pub async fn read(&self, extents: &[Extent]) -> io::Result<Vec<Bytes>> {
+    pub(crate) async fn read(&self, extents: &[Extent]) -> io::Result<Vec<Bytes>> {
         let mut all = Vec::with_capacity(extents.len());
         let is_adjacent = |one: &Extent, next: &Extent| {
             one.position.segment == next.position.segment
@@ -106,14 +106,14 @@ impl Directory {
         Ok(all)
     }
 
-    pub async fn sync(&self, segment: u64) -> io::Result<()> {
+    pub(crate) async fn sync(&self, segment: u64) -> io::Result<()> {
         let file = self.io.open(&self.segment(segment)?, Open::read()).await?;
         file.sync_data().await?;
         self.io.sync_dir(&self.path).await
     }
 
     /// Removes the segments, the newest last, because it shows that the others are obsolete.
-    pub async fn clear(&self) -> io::Result<()> {
+    pub(crate) async fn clear(&self) -> io::Result<()> {
         for number in self.list().await?.into_keys() {
             match self.io.remove_file(&self.segment(number)?).await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -170,7 +170,7 @@ impl Reader<'_> {
 
 /// The writing side of a journal.
 #[derive(Default)]
-pub struct Segments {
+pub(crate) struct Segments {
     /// `None` if the journal is only in memory.
     pub directory: Option<Directory>,
     /// `None` after an error, until a new segment is started.
@@ -190,7 +190,7 @@ pub struct Segments {
 
 impl Segments {
     /// Reads a journal. Nothing is written before [`Segments::start`].
-    pub async fn load(directory: Directory) -> io::Result<(Segments, Contents)> {
+    pub(crate) async fn load(directory: Directory) -> io::Result<(Segments, Contents)> {
         let (io, earlier) = (&directory.io, directory.list().await?);
         let (mut contents, mut newest, mut intact) = (Contents::default(), 0, Vec::new());
         for &segment in earlier.keys().rev() {
@@ -235,35 +235,35 @@ impl Segments {
     }
 
     /// Whether records reach a file.
-    pub fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.active.is_some()
     }
 
     /// The number of the current segment.
-    pub fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.end.segment
     }
 
-    pub fn is_on_disk(&self) -> bool {
+    pub(crate) fn is_on_disk(&self) -> bool {
         self.is_writable() && Medium::of(self.end.segment) == Medium::Disk
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.earlier.values().sum::<u64>() + self.end.offset
     }
 
     /// The bytes of the records after the checkpoint.
-    pub fn appended_bytes(&self) -> u64 {
+    pub(crate) fn appended_bytes(&self) -> u64 {
         self.end.offset.saturating_sub(self.checkpoint_bytes)
     }
 
-    pub fn is_full(&self, capacity: u64) -> bool {
+    pub(crate) fn is_full(&self, capacity: u64) -> bool {
         let size = limits::JOURNAL_SEGMENT.min(capacity / 8);
         self.appended_bytes() >= size.max(4 * self.checkpoint_bytes)
     }
 
     /// Starts a segment.
-    pub fn start(&mut self, contents: &Contents, medium: Medium) -> io::Result<()> {
+    pub(crate) fn start(&mut self, contents: &Contents, medium: Medium) -> io::Result<()> {
         let Some(directory) = &self.directory else {
             return Ok(());
         };
@@ -288,7 +288,7 @@ impl Segments {
     }
 
     /// Adds a record for the next [`Segments::write`]. Returns its position, and that of what follows it.
-    pub fn push(&mut self, record: &Record) -> (Position, Position) {
+    pub(crate) fn push(&mut self, record: &Record) -> (Position, Position) {
         let start = self.end;
         self.end.offset += 1;
         if self.is_writable() {
@@ -304,7 +304,7 @@ impl Segments {
     }
 
     /// Writes the pending records, followed by `data`.
-    pub fn write(&mut self, data: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, data: &[u8]) -> io::Result<()> {
         let Some(file) = self.active.as_ref().filter(|_| !self.pending.is_empty()) else {
             // Positions of records and of data must differ.
             self.end.offset += u64::from(!data.is_empty());
@@ -328,7 +328,7 @@ impl Segments {
     }
 
     /// Removes the segments that are no longer needed, in the background. Returns whether there were any.
-    pub fn trim(&mut self, contents: &Contents) -> bool {
+    pub(crate) fn trim(&mut self, contents: &Contents) -> bool {
         let is_obsolete = |number: &u64, _: &mut u64| {
             ![self.newest, self.newest_on_disk].contains(number)
                 && !contents.usage.segments.contains_key(number)
@@ -350,7 +350,7 @@ impl Segments {
     }
 
     /// Stops writing for good.
-    pub fn close(&mut self) -> Option<Directory> {
+    pub(crate) fn close(&mut self) -> Option<Directory> {
         self.active = None;
         self.directory.take()
     }

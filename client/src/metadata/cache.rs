@@ -26,7 +26,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The result that was reported for a command before it was committed.
-pub struct Prediction {
+struct Prediction {
     /// `None` if no caller of this process has seen a result.
     pub answer: Option<Answer>,
     pub ticket: u64,
@@ -37,7 +37,7 @@ pub struct Prediction {
 impl Prediction {
     /// Compares with the NameNode's result. Times may differ after a clock error, and the allocated size of a large
     /// file is known only after its commit.
-    pub fn matches(&self, answer: &Answer) -> bool {
+    pub(crate) fn matches(&self, answer: &Answer) -> bool {
         let Some(predicted) = &self.answer else {
             return true;
         };
@@ -61,7 +61,7 @@ impl Prediction {
 
 /// What this layer attaches to each command.
 #[derive(Default)]
-pub struct Tag {
+pub(crate) struct Tag {
     prediction: Option<Box<Prediction>>,
     /// How often delegations had been returned when the command was queued.
     returns: u64,
@@ -73,7 +73,7 @@ pub struct Tag {
 
 /// The metadata state that is guarded by the session's lock.
 #[derive(Default)]
-pub struct Cache {
+pub(crate) struct Cache {
     pub(super) journal: Journal,
     pub(super) delegations: Delegations,
     pub(super) leases: Leases,
@@ -130,8 +130,8 @@ impl Hooks for Cache {
                 prediction.answer = None;
             }
             // The cache does not have the directory, and the session is about to return its delegations.
-            if let Op::Mkdir { lend, .. } = &mut command.op {
-                *lend = false;
+            if let Op::Mkdir { delegate, .. } = &mut command.op {
+                *delegate = false;
             }
             command.tag.needs_check = doubt != Doubt::None;
             self.needs_replay |= command.tag.needs_check;
@@ -207,7 +207,7 @@ impl Hooks for Cache {
         let Command { op, tag, .. } = command;
         let first_blocks = &mut self.delegations.first_blocks;
         let (result, is_declined) = match first_blocks.deliver(op, reply.result, reply.mono_ns) {
-            Ok(Answer::Unlent(attr)) => (Ok(Answer::Attr(attr)), true),
+            Ok(Answer::Undelegated(attr)) => (Ok(Answer::Attr(attr)), true),
             result => (result, false),
         };
         self.committed.notify_waiters();
@@ -256,7 +256,9 @@ impl Hooks for Cache {
                     }
                     self.closes.committed(*ino);
                 }
-                Op::Mkdir { at, lend: true, .. } if !is_declined => {
+                Op::Mkdir {
+                    at, delegate: true, ..
+                } if !is_declined => {
                     if let Some(name) = at.path.first() {
                         let entry = (at.base, name.clone());
                         self.delegations
@@ -424,8 +426,8 @@ impl Hooks for Cache {
 /// The cache would not record a delegation that was requested before the others were lost.
 fn forgo_delegations(queued: &mut VecDeque<Command<Tag>>) {
     for command in queued {
-        if let Op::Mkdir { lend, .. } = &mut command.op {
-            *lend = false;
+        if let Op::Mkdir { delegate, .. } = &mut command.op {
+            *delegate = false;
         }
     }
 }
@@ -585,20 +587,25 @@ impl Cache {
         }
     }
 
-    pub fn defer_error(&mut self, why: &str) {
+    pub(crate) fn defer_error(&mut self, why: &str) {
         self.deferred_error.get_or_insert_with(|| why.to_owned());
     }
 }
 
 impl State<Cache> {
     /// Whether the session still has what it acquired in this epoch.
-    pub fn holds(&self, claim: Claim, epoch: u64) -> bool {
+    pub(crate) fn holds(&self, claim: Claim, epoch: u64) -> bool {
         self.is_current(epoch) && !self.hooks.revoked.since_epoch(claim, epoch)
     }
 
     /// Completes a command under a delegation and queues it if necessary. The caller must hold a window permit; the
     /// second result says whether it was consumed.
-    pub fn apply_locally(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> (Local, bool) {
+    pub(crate) fn apply_locally(
+        &mut self,
+        caller: &Caller,
+        op: &Op,
+        mono_ns: u64,
+    ) -> (Local, bool) {
         if !self.renewals.is_alive(mono_ns) {
             return (Local::Remote, false);
         }
@@ -669,7 +676,7 @@ impl State<Cache> {
 
     /// Handles a background close whose data cannot be stored. Barriers whose callers still wait for it fail, and the
     /// acknowledged ones are checked for whether they name the file.
-    pub fn fail_close(&mut self, file: Ino) {
+    pub(crate) fn fail_close(&mut self, file: Ino) {
         let why =
             format!("inode {file} could not be stored after it was closed; see the mount's log");
         self.hooks.defer_error(&why);
@@ -686,7 +693,7 @@ impl State<Cache> {
     }
 
     /// What uncommitted commands may change. The entries of a cached directory already reflect them.
-    pub fn pending_changes(&self, dir: Ino) -> HashSet<Touch> {
+    pub(crate) fn pending_changes(&self, dir: Ino) -> HashSet<Touch> {
         let mut touched = HashSet::new();
         for command in self.queue.iter().chain(self.sent.values()) {
             match &command.tag.prediction {
@@ -703,7 +710,7 @@ impl State<Cache> {
     }
 
     /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
-    pub fn want_first_block(&mut self, ino: Ino, mono_ns: u64) -> bool {
+    pub(crate) fn want_first_block(&mut self, ino: Ino, mono_ns: u64) -> bool {
         if self.hooks.delegations.attr(ino).is_none() {
             return false;
         }

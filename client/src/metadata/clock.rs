@@ -26,7 +26,7 @@ impl Sample {
 
 /// The cluster time of one partition.
 #[derive(Debug, Default)]
-pub struct Clock {
+pub(crate) struct Clock {
     /// The recent sample with the least delay.
     sample: Option<Sample>,
     /// The leader reports its clock, so replies to commands need not serve as samples.
@@ -43,7 +43,7 @@ pub struct Clock {
 
 impl Clock {
     /// Whether to ask the leader for its clock now.
-    pub fn should_ask(&mut self, mono_ns: u64) -> bool {
+    pub(crate) fn should_ask(&mut self, mono_ns: u64) -> bool {
         let is_old = |asked_ns| mono_ns.saturating_sub(asked_ns) >= nanos(limits::CLOCK_INTERVAL);
         let is_due = self.asked_ns.is_none_or(is_old);
         if is_due {
@@ -53,12 +53,12 @@ impl Clock {
     }
 
     /// Another NameNode may have another clock, or be of a release that does not report it.
-    pub fn reconnect(&mut self) {
+    pub(crate) fn reconnect(&mut self) {
         (self.is_reported, self.asked_ns) = (false, None);
     }
 
     /// Records the leader's answer to a request that was sent at `asked_ns`.
-    pub fn synchronize(&mut self, cluster_ns: i64, asked_ns: u64, mono_ns: u64) {
+    pub(crate) fn synchronize(&mut self, cluster_ns: i64, asked_ns: u64, mono_ns: u64) {
         // The estimate was ahead, because a clock has drifted or was set back.
         self.sample
             .take_if(|sample| sample.at(asked_ns) > cluster_ns);
@@ -67,7 +67,7 @@ impl Clock {
     }
 
     /// Records the timestamp that the leader gave to a command whose reply just arrived.
-    pub fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
+    pub(crate) fn observe(&mut self, stamp_ns: i64, mono_ns: u64) {
         if !self.is_reported {
             self.add_sample(stamp_ns, mono_ns);
         }
@@ -88,7 +88,7 @@ impl Clock {
     }
 
     /// Makes all later timestamps exceed a committed one.
-    pub fn reach(&mut self, stamp_ns: i64) {
+    pub(crate) fn reach(&mut self, stamp_ns: i64) {
         if stamp_ns > self.committed_ns {
             self.committed_ns = stamp_ns;
             self.shared_ns.fetch_max(stamp_ns, Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Clock {
     }
 
     /// How far the leader's clock may be behind a timestamp in another partition. It is 0 beyond the tolerated skew.
-    pub fn lag_ns(&self, mono_ns: u64) -> u64 {
+    pub(crate) fn lag_ns(&self, mono_ns: u64) -> u64 {
         let shared_ns = self.shared_ns.load(Ordering::Relaxed);
         let lag_ns = u64::try_from(shared_ns.saturating_sub(self.estimate(mono_ns)));
         let tolerated = lag_ns.ok().filter(|ns| *ns <= nanos(limits::CLOCK_SKEW));
@@ -110,7 +110,7 @@ impl Clock {
     }
 
     /// A timestamp later than all earlier ones.
-    pub fn next(&mut self, mono_ns: u64) -> i64 {
+    pub(crate) fn next(&mut self, mono_ns: u64) -> i64 {
         let now_ns = self
             .estimate(mono_ns)
             .saturating_add_unsigned(self.lag_ns(mono_ns));
@@ -120,7 +120,7 @@ impl Clock {
     }
 
     /// Like [`Clock::next`], but uses the local wall clock while cluster time is unknown.
-    pub fn next_or(&mut self, wall_ns: i64, mono_ns: u64) -> i64 {
+    pub(crate) fn next_or(&mut self, wall_ns: i64, mono_ns: u64) -> i64 {
         match self.sample {
             Some(_) => self.next(mono_ns),
             None => wall_ns.max(self.committed_ns),
@@ -128,7 +128,7 @@ impl Clock {
     }
 
     /// The last result of [`Clock::next`].
-    pub fn last(&self) -> i64 {
+    pub(crate) fn last(&self) -> i64 {
         self.last_ns
     }
 }

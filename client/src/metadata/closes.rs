@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Whether a command gives existing data a new name.
-pub fn is_barrier(op: &Op) -> bool {
+pub(crate) fn is_barrier(op: &Op) -> bool {
     matches!(
         op,
         Op::Rename { .. }
@@ -31,7 +31,7 @@ pub fn is_barrier(op: &Op) -> bool {
 }
 
 /// The file whose data a command stores. Such commands overtake barriers.
-pub fn stores_data(op: &Op) -> Option<Ino> {
+pub(crate) fn stores_data(op: &Op) -> Option<Ino> {
     match op {
         Op::AddBlock { ino, .. }
         | Op::CopyBlock { ino, .. }
@@ -49,7 +49,7 @@ pub fn stores_data(op: &Op) -> Option<Ino> {
 }
 
 /// Whether later commands that store data of `file` must stay behind this one.
-pub fn precedes_data(op: &Op, file: Ino) -> bool {
+pub(crate) fn precedes_data(op: &Op, file: Ino) -> bool {
     match op {
         Op::Create { ino, .. } | Op::Punch { ino, .. } => *ino == file,
         Op::SetAttr { at, size, .. } => size.is_some() && at.base == file,
@@ -59,7 +59,7 @@ pub fn precedes_data(op: &Op, file: Ino) -> bool {
 
 /// The background closes of a session, numbered from 1 in the order in which they began.
 #[derive(Debug, Default)]
-pub struct Closes {
+pub(crate) struct Closes {
     last: u64,
     pending: BTreeMap<u64, Ino>,
     /// For each file whose commit has no reply yet, the first close that it has ended.
@@ -80,14 +80,14 @@ pub struct Closes {
 
 impl Closes {
     /// Registers a close and returns its number.
-    pub fn begin(&mut self, file: Ino) -> u64 {
+    pub(crate) fn begin(&mut self, file: Ino) -> u64 {
         self.last += 1;
         self.pending.insert(self.last, file);
         self.last
     }
 
     /// Ends the pending closes of a file up to this number. Returns the first of them.
-    pub fn end(&mut self, file: Ino, last: u64) -> Option<u64> {
+    pub(crate) fn end(&mut self, file: Ino, last: u64) -> Option<u64> {
         let was_holding = self.is_holding();
         let ended = self.pending.extract_if(..=last, |_, ino| *ino == file);
         let first = ended.map(|(number, _)| number).min();
@@ -98,24 +98,24 @@ impl Closes {
     }
 
     /// Like [`Closes::end`], for closes whose commit is queued. They are pending again if it is discarded.
-    pub fn commit(&mut self, file: Ino, last: u64) {
+    pub(crate) fn commit(&mut self, file: Ino, last: u64) {
         if let Some(first) = self.end(file, last) {
             self.committing.entry(file).or_insert(first);
         }
     }
 
-    pub fn committed(&mut self, file: Ino) {
+    pub(crate) fn committed(&mut self, file: Ino) {
         self.committing.remove(&file);
     }
 
     /// The commits of these files are discarded with their leases.
-    pub fn reopen(&mut self, is_lost: impl Fn(&Ino) -> bool) {
+    pub(crate) fn reopen(&mut self, is_lost: impl Fn(&Ino) -> bool) {
         let lost = self.committing.extract_if(|file, _| is_lost(file));
         self.pending.extend(lost.map(|(file, first)| (first, file)));
     }
 
     /// The last pending close of a file.
-    pub fn last_of(&self, file: Ino) -> Option<u64> {
+    pub(crate) fn last_of(&self, file: Ino) -> Option<u64> {
         let mut pending = self.pending.iter().rev();
         pending.find_map(|(number, ino)| (*ino == file).then_some(*number))
     }
@@ -128,39 +128,39 @@ impl Closes {
     }
 
     /// Registers a barrier and returns the last close that it waits for.
-    pub fn add_barrier(&mut self) -> u64 {
+    pub(crate) fn add_barrier(&mut self) -> u64 {
         self.awaited = self.last;
         self.last
     }
 
     /// Whether a close up to this number is pending.
-    pub fn is_pending(&self, last: u64) -> bool {
+    pub(crate) fn is_pending(&self, last: u64) -> bool {
         let first = self.pending.first_key_value();
         first.is_some_and(|(first, _)| *first <= last)
     }
 
     /// Whether a barrier is waiting.
-    pub fn is_holding(&self) -> bool {
+    pub(crate) fn is_holding(&self) -> bool {
         self.is_pending(self.awaited)
     }
 
     /// Records a `Create` that is queued while a barrier is waiting.
-    pub fn hold_create(&mut self, file: Ino) {
+    pub(crate) fn hold_create(&mut self, file: Ino) {
         self.held_creates.insert(file, self.awaited);
     }
 
-    pub fn forget_create(&mut self, file: Ino) {
+    pub(crate) fn forget_create(&mut self, file: Ino) {
         self.held_creates.remove(&file);
     }
 
     /// Whether the file's `Create` is behind a waiting barrier.
-    pub fn is_create_held(&self, file: Ino) -> bool {
+    pub(crate) fn is_create_held(&self, file: Ino) -> bool {
         let awaited = self.held_creates.get(&file);
         awaited.is_some_and(|last| self.is_pending(*last))
     }
 
     /// Records that the data of a close could not be stored.
-    pub fn note_loss(&mut self, file: Ino) {
+    pub(crate) fn note_loss(&mut self, file: Ino) {
         self.losses += 1;
         self.has_unreported_loss = true;
         self.incomplete.insert(file);
@@ -169,21 +169,21 @@ impl Closes {
         }
     }
 
-    pub fn has_incomplete_files(&self) -> bool {
+    pub(crate) fn has_incomplete_files(&self) -> bool {
         !self.incomplete.is_empty() || self.has_unreported_loss
     }
 
-    pub fn is_incomplete(&self, file: Ino) -> bool {
+    pub(crate) fn is_incomplete(&self, file: Ino) -> bool {
         self.incomplete.contains(&file)
     }
 
     /// Forgets that a file is incomplete, and returns whether it was.
-    pub fn take_incomplete(&mut self, file: Ino) -> bool {
+    pub(crate) fn take_incomplete(&mut self, file: Ino) -> bool {
         self.incomplete.remove(&file)
     }
 
     /// The client is closed, so no barrier is sent any more.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.pending.clear();
         self.release();
     }

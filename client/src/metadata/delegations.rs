@@ -18,18 +18,18 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// Bytes that an entry adds to a directory's size.
-pub const ENTRY: u64 = 32;
+pub(crate) const ENTRY: u64 = 32;
 
 /// A cached directory, or a file with all its links in cached directories.
 #[derive(Debug)]
-pub struct CachedInode {
+pub(crate) struct CachedInode {
     pub attr: Attr,
     /// The parent of each link of a file.
     pub dirs: Vec<Ino>,
 }
 
 #[derive(Debug, Default)]
-pub struct Delegations {
+pub(crate) struct Delegations {
     /// Request delegations for new directories.
     pub(super) enabled: bool,
     /// Request them for existing directories too.
@@ -73,12 +73,12 @@ pub struct Delegations {
 }
 
 impl Delegations {
-    pub fn add_inodes(&mut self, first: Ino, count: u64) {
+    pub(crate) fn add_inodes(&mut self, first: Ino, count: u64) {
         self.free_inodes = first.0..first.0.saturating_add(count);
     }
 
     /// Replaces attributes in a reply with newer cached ones. Later timestamps exceed those in the reply.
-    pub fn overlay(&mut self, answer: &mut Answer) {
+    pub(crate) fn overlay(&mut self, answer: &mut Answer) {
         let mut newer = |attr: &mut Attr| {
             self.clock.reach(attr.ctime_ns);
             if let Some(known) = self.inodes.get(&attr.ino) {
@@ -95,7 +95,7 @@ impl Delegations {
     }
 
     /// Shows a read in a cached file's `atime`, as `rules/reads/report_reads.olg` will.
-    pub fn note_read(&mut self, ino: Ino, at_ns: i64) {
+    pub(crate) fn note_read(&mut self, ino: Ino, at_ns: i64) {
         const DAY_NS: i64 = 86_400_000_000_000;
         if let Some(CachedInode { attr, .. }) = self.inodes.get_mut(&ino)
             && attr.atime_ns < at_ns
@@ -107,24 +107,24 @@ impl Delegations {
     }
 
     /// The target of a name in a cached directory. `None` if it is unknown.
-    pub fn entry(&self, at: &At) -> Option<Target> {
+    pub(crate) fn entry(&self, at: &At) -> Option<Target> {
         let [name] = at.path.as_slice() else {
             return None;
         };
         self.dirs.get(&at.base)?.get(name)
     }
 
-    pub fn attr(&self, ino: Ino) -> Option<&Attr> {
+    pub(crate) fn attr(&self, ino: Ino) -> Option<&Attr> {
         Some(&self.inodes.get(&ino)?.attr)
     }
 
     /// Whether the session holds a delegation for the directory, cached or not.
-    pub fn is_delegated(&self, dir: Ino) -> bool {
+    pub(crate) fn is_delegated(&self, dir: Ino) -> bool {
         self.held.contains_key(&dir)
     }
 
     /// The cached directory that has this name, also if its parent is not cached.
-    pub fn directory_at(&self, at: &At) -> Option<Ino> {
+    pub(crate) fn directory_at(&self, at: &At) -> Option<Ino> {
         let [name] = at.path.as_slice() else {
             return None;
         };
@@ -133,7 +133,7 @@ impl Delegations {
 
     /// Records the delegation of a new directory. `returns` is the count when the `Mkdir` was queued; a later return
     /// covers this delegation too.
-    pub fn begin(&mut self, attr: &Attr, place: (Ino, Name), returns: u64, mono_ns: u64) {
+    pub(crate) fn begin(&mut self, attr: &Attr, place: (Ino, Name), returns: u64, mono_ns: u64) {
         if returns != self.returns {
             return;
         }
@@ -170,7 +170,7 @@ impl Delegations {
 
     /// Updates or evicts the cache for a command that the NameNode will run. Returns the command's timestamp if its
     /// effect was predicted.
-    pub fn observe(&mut self, op: &mut Op, mono_ns: u64) -> Option<i64> {
+    pub(crate) fn observe(&mut self, op: &mut Op, mono_ns: u64) -> Option<i64> {
         self.first_blocks.invalidate(op);
         let predicted = match op {
             Op::Commit {
@@ -193,8 +193,8 @@ impl Delegations {
             Op::SetAttr { .. } => self
                 .predict_truncate(op, mono_ns)
                 .then_some(self.clock.last()),
-            Op::Mkdir { at, lend, .. } => {
-                *lend = self.enabled && !self.is_paused(mono_ns) && at.path.len() == 1;
+            Op::Mkdir { at, delegate, .. } => {
+                *delegate = self.enabled && !self.is_paused(mono_ns) && at.path.len() == 1;
                 None
             }
             Op::Create {
@@ -262,7 +262,7 @@ impl Delegations {
         self.held.entry(ino).and_modify(|left| *left = delay);
     }
 
-    pub fn evict_all(&mut self) {
+    pub(crate) fn evict_all(&mut self) {
         self.races.note(&Touch::Everything);
         (self.evicted, self.evictions) = (self.tickets, self.evictions + 1);
         self.dirs.clear();
@@ -280,7 +280,7 @@ impl Delegations {
         !is_full
     }
 
-    pub fn forget_delegations(&mut self) {
+    pub(crate) fn forget_delegations(&mut self) {
         self.evict_all();
         self.held.clear();
         self.unread.clear();
@@ -289,31 +289,31 @@ impl Delegations {
     }
 
     /// Whether a recall is in progress or ended recently.
-    pub fn is_paused(&self, mono_ns: u64) -> bool {
+    pub(crate) fn is_paused(&self, mono_ns: u64) -> bool {
         mono_ns < self.pause_until_ns
     }
 
     /// Starts a recall: evicts the cache and stops requesting delegations.
-    pub fn pause(&mut self, recalled: Ino, mono_ns: u64) {
+    pub(crate) fn pause(&mut self, recalled: Ino, mono_ns: u64) {
         self.policy.note_recall(recalled, mono_ns);
         self.evict_all();
         self.pause_until_ns = u64::MAX;
     }
 
     /// Ends a recall. Delegations resume after a delay.
-    pub fn end_pause(&mut self, mono_ns: u64) {
+    pub(crate) fn end_pause(&mut self, mono_ns: u64) {
         self.pause_until_ns = mono_ns.saturating_add(nanos(limits::DELEGATION_PAUSE));
     }
 
     /// Drops the state of an expired session.
-    pub fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.forget_delegations();
         self.free_inodes = 0..0;
         self.first_blocks.blocks.clear();
     }
 
     /// Registers a locally completed command.
-    pub fn issue_ticket(&mut self, op: &Op, changes: &[Ino]) -> u64 {
+    pub(crate) fn issue_ticket(&mut self, op: &Op, changes: &[Ino]) -> u64 {
         self.tickets += 1;
         self.undecided.insert(self.tickets);
         for ino in changes {
@@ -331,7 +331,7 @@ impl Delegations {
     }
 
     /// Retires a ticket.
-    pub fn decided(&mut self, ticket: u64, changes: &[Ino]) {
+    pub(crate) fn decided(&mut self, ticket: u64, changes: &[Ino]) {
         self.undecided.remove(&ticket);
         for ino in changes {
             if self.changing.get(ino) == Some(&ticket) {
@@ -341,27 +341,27 @@ impl Delegations {
     }
 
     /// Whether an uncommitted command changes the inode.
-    pub fn is_changing(&self, ino: Ino) -> bool {
+    pub(crate) fn is_changing(&self, ino: Ino) -> bool {
         self.changing.contains_key(&ino)
     }
 
     /// The most recent ticket.
-    pub fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.tickets
     }
 
     /// The most recent uncommitted ticket, or 0.
-    pub fn last_undecided(&self) -> u64 {
+    pub(crate) fn last_undecided(&self) -> u64 {
         self.undecided.last().copied().unwrap_or(0)
     }
 
     /// Whether all tickets up to this one are committed.
-    pub fn is_committed(&self, upto: u64) -> bool {
+    pub(crate) fn is_committed(&self, upto: u64) -> bool {
         self.undecided.first().is_none_or(|first| *first > upto)
     }
 
     /// The ticket that must be committed before the NameNode can serve a read request, or 0.
-    pub fn dependency(&self, caller: &Caller, op: &ReadOp) -> u64 {
+    pub(crate) fn dependency(&self, caller: &Caller, op: &ReadOp) -> u64 {
         let ticket = match op {
             // The cache supplies the attributes, and a checked caller does not depend on the directory's mode.
             ReadOp::ReadDir { ino, .. } | ReadOp::NextCookie { ino }
@@ -457,19 +457,19 @@ impl Delegations {
     }
 
     /// Adopts the allocated size from the reply to a commit.
-    pub fn allocated(&mut self, answer: &Attr) {
+    pub(crate) fn allocated(&mut self, answer: &Attr) {
         if let Some(known) = self.inodes.get_mut(&answer.ino) {
             known.attr.allocated = answer.allocated;
         }
     }
 }
 
-pub fn resolve_time(set: SetTime, now_ns: i64) -> i64 {
+pub(crate) fn resolve_time(set: SetTime, now_ns: i64) -> i64 {
     match set {
         SetTime::Now => now_ns,
         SetTime::At(ns) => ns,
     }
 }
 
-pub const SET_UID: u32 = 0o4000;
-pub const SET_GID: u32 = 0o2000;
+pub(crate) const SET_UID: u32 = 0o4000;
+pub(crate) const SET_GID: u32 = 0o2000;

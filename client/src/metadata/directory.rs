@@ -4,11 +4,11 @@ use crate::hash::HashMap;
 use boomfs_wire::{Attr, Ino, Kind, Name};
 
 /// The inode that a name refers to, or `None` if the name does not exist.
-pub type Target = Option<(Ino, Kind)>;
+pub(crate) type Target = Option<(Ino, Kind)>;
 
 /// Directories with equal values count against the same quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Quota {
+pub(crate) enum Quota {
     /// The quota root, as the NameNode reported it.
     Root(Option<Ino>),
     /// The same as that of this directory, which was not cached.
@@ -17,7 +17,7 @@ pub enum Quota {
 
 /// All entries of a directory, in cookie order (`listing.rs`).
 #[derive(Debug)]
-pub struct Listing {
+pub(crate) struct Listing {
     /// The name, cookie and inode, and the attributes of a subdirectory.
     pub entries: Vec<(Name, u64, Ino, Option<Box<Attr>>)>,
     /// Those attributes are used until the cache's count of evictions differs from this, or until this monotonic time.
@@ -26,7 +26,7 @@ pub struct Listing {
 }
 
 #[derive(Debug)]
-pub struct Dir {
+pub(crate) struct Dir {
     /// Until the directory is complete, this also records names that do not exist.
     names: HashMap<Name, Target>,
     /// All entries up to this cookie are known. `None` if the directory is complete.
@@ -46,7 +46,7 @@ pub struct Dir {
 
 impl Dir {
     /// A directory that was just created.
-    pub fn empty(place: (Ino, Name), quota: Quota) -> Dir {
+    pub(crate) fn empty(place: (Ino, Name), quota: Quota) -> Dir {
         Dir {
             loaded: None,
             is_pristine: false,
@@ -55,7 +55,7 @@ impl Dir {
     }
 
     /// An existing directory of which no entry is known yet.
-    pub fn unknown(place: Option<(Ino, Name)>, quota: Quota) -> Dir {
+    pub(crate) fn unknown(place: Option<(Ino, Name)>, quota: Quota) -> Dir {
         Dir {
             names: HashMap::default(),
             loaded: Some(0),
@@ -69,12 +69,12 @@ impl Dir {
     }
 
     /// `None` if only the NameNode knows the name.
-    pub fn get(&self, name: &Name) -> Option<Target> {
+    pub(crate) fn get(&self, name: &Name) -> Option<Target> {
         let absent = self.loaded.is_none().then_some(None);
         self.names.get(name).copied().or(absent)
     }
 
-    pub fn set(&mut self, name: &Name, target: Target) {
+    pub(crate) fn set(&mut self, name: &Name, target: Target) {
         self.listing = None;
         match (target, self.loaded) {
             (None, None) => self.names.remove(name),
@@ -83,18 +83,18 @@ impl Dir {
     }
 
     /// Records that every entry is known.
-    pub fn complete(&mut self) {
+    pub(crate) fn complete(&mut self) {
         self.loaded = None;
         self.names.retain(|_, target| target.is_some());
     }
 
     /// The number of recorded names.
-    pub fn recorded(&self) -> usize {
+    pub(crate) fn recorded(&self) -> usize {
         self.names.len()
     }
 
     /// The known entries that are not directories.
-    pub fn files(&self) -> impl Iterator<Item = Ino> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = Ino> {
         let targets = self.names.values().flatten();
         targets
             .filter(|(_, kind)| *kind != Kind::Dir)

@@ -10,7 +10,7 @@ use boomfs_wire::{Answer, Failure, Ino, LocatedBlock, Op};
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
-pub enum FirstBlock {
+pub(crate) enum FirstBlock {
     Requested,
     Awaited(oneshot::Sender<LocatedBlock>),
     Allocated(LocatedBlock),
@@ -19,7 +19,7 @@ pub enum FirstBlock {
 }
 
 /// Whether a command may free an empty block of the file, or lets another client do so.
-pub fn may_drop_block(op: &Op, file: Ino) -> bool {
+pub(crate) fn may_drop_block(op: &Op, file: Ino) -> bool {
     match op {
         Op::SetAttr {
             at, size: Some(_), ..
@@ -33,7 +33,7 @@ pub fn may_drop_block(op: &Op, file: Ino) -> bool {
 }
 
 #[derive(Debug, Default)]
-pub struct FirstBlocks {
+pub(crate) struct FirstBlocks {
     pub blocks: HashMap<Ino, FirstBlock>,
     /// The next new file will probably be written.
     pub expects_data: bool,
@@ -65,7 +65,11 @@ impl FirstBlocks {
     }
 
     /// Returns a receiver for a file's first block, unless none was requested or it was already taken.
-    pub fn take(&mut self, ino: Ino, mono_ns: u64) -> Option<oneshot::Receiver<LocatedBlock>> {
+    pub(crate) fn take(
+        &mut self,
+        ino: Ino,
+        mono_ns: u64,
+    ) -> Option<oneshot::Receiver<LocatedBlock>> {
         self.expects_data = true;
         let (sender, receiver) = oneshot::channel();
         match self.blocks.remove(&ino)? {
@@ -85,7 +89,7 @@ impl FirstBlocks {
     }
 
     /// Whether [`FirstBlocks::take`] would get a block without waiting.
-    pub fn is_allocated(&self, ino: Ino) -> bool {
+    pub(crate) fn is_allocated(&self, ino: Ino) -> bool {
         matches!(self.blocks.get(&ino), Some(FirstBlock::Allocated(_)))
     }
 

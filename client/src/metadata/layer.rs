@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
 /// The metadata layer of one client. Dropping it stops the session.
-pub struct Metadata {
+pub(crate) struct Metadata {
     pub io: Io,
     pub session: Arc<Session<Cache>>,
     pub journal: Journal,
@@ -79,7 +79,7 @@ fn recall_timeout(subject: &Subject, deadline: Deadline, busy: &Failure) -> Erro
 }
 
 impl Metadata {
-    pub async fn connect(
+    pub(crate) async fn connect(
         io: Io,
         config: Config,
         observer: bool,
@@ -91,7 +91,7 @@ impl Metadata {
     }
 
     /// The same layer for another partition. It connects in the background.
-    pub fn for_partition(&self, partition: &Partition) -> Metadata {
+    pub(crate) fn for_partition(&self, partition: &Partition) -> Metadata {
         let journal = self.journal.of_partition(partition.number);
         let session = Session::start_for_partition(&self.session, partition, &journal);
         let shared_ns = Arc::clone(&self.state().hooks.delegations.clock.shared_ns);
@@ -127,7 +127,7 @@ impl Metadata {
     }
 
     /// The deadline of a call that starts now.
-    pub fn deadline(&self) -> Deadline {
+    pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(&self.io, self.timeout)
     }
 
@@ -136,14 +136,14 @@ impl Metadata {
     }
 
     /// The timestamp of a read that long ago, which also updates the file's cached `atime`.
-    pub fn stamp_read(&self, ino: Ino, age: Duration) -> i64 {
+    pub(crate) fn stamp_read(&self, ino: Ino, age: Duration) -> i64 {
         let at_ns = self.timestamp() - nanos(age).cast_signed();
         self.state().hooks.delegations.note_read(ino, at_ns);
         at_ns
     }
 
     /// The timestamp of a write.
-    pub fn timestamp(&self) -> i64 {
+    pub(crate) fn timestamp(&self) -> i64 {
         let (wall_ns, mono_ns) = (self.io.now_ns(), self.io.mono_ns());
         self.state()
             .hooks
@@ -153,7 +153,7 @@ impl Metadata {
     }
 
     /// Runs a command; `epoch` binds it to a session.
-    pub fn command<'a>(
+    pub(crate) fn command<'a>(
         &'a self,
         caller: &'a Caller,
         op: Op,
@@ -163,7 +163,7 @@ impl Metadata {
     }
 
     /// Runs a command, retrying while the NameNode recalls a conflicting lease or delegation.
-    pub async fn command_within(
+    pub(crate) async fn command_within(
         &self,
         caller: &Caller,
         op: Op,
@@ -174,7 +174,7 @@ impl Metadata {
     }
 
     /// Runs a command only if the NameNode finds that the paths lead to their inodes.
-    pub fn command_if<'a>(
+    pub(crate) fn command_if<'a>(
         &'a self,
         caller: &'a Caller,
         op: Op,
@@ -272,7 +272,7 @@ impl Metadata {
 
     /// The byte limit of the quota that a file is charged to, or 0. `None` while the file's directory is known to be far
     /// from any limit, or the NameNode may not know the file yet.
-    pub async fn byte_quota(&self, ino: Ino, is_first: bool) -> Result<Option<u64>, Error> {
+    pub(crate) async fn byte_quota(&self, ino: Ino, is_first: bool) -> Result<Option<u64>, Error> {
         {
             let delegations = &self.state().hooks.delegations;
             let is_far = delegations.attr(ino).is_some()
@@ -296,7 +296,11 @@ impl Metadata {
 
     /// Runs a read request. The result reflects all locally completed commands. Retries while the NameNode recalls a
     /// delegation from another client.
-    pub fn read<'a>(&'a self, caller: &'a Caller, op: ReadOp) -> Boxed<'a, Result<Answer, Error>> {
+    pub(crate) fn read<'a>(
+        &'a self,
+        caller: &'a Caller,
+        op: ReadOp,
+    ) -> Boxed<'a, Result<Answer, Error>> {
         Box::pin(self.read_within(caller, op, self.deadline()))
     }
 
@@ -419,7 +423,7 @@ impl Metadata {
         }
     }
 
-    pub async fn statfs(&self, caller: &Caller) -> Result<StatFs, Error> {
+    pub(crate) async fn statfs(&self, caller: &Caller) -> Result<StatFs, Error> {
         match self.read(caller, ReadOp::StatFs).await? {
             Answer::StatFs(statfs) => Ok(statfs),
             other => Err(unexpected("statfs", &other)),
@@ -427,13 +431,13 @@ impl Metadata {
     }
 
     /// See [`FreeSpace::admit`].
-    pub async fn has_ample_space(&self, bytes: u64) -> Option<bool> {
+    pub(crate) async fn has_ample_space(&self, bytes: u64) -> Option<bool> {
         let mut space = self.free_space.lock().await;
         space.admit(&self.io, &self.session, bytes).await
     }
 
     /// Asks the partition to free space for a writer. Returns whether it has deleted files whose space will return.
-    pub async fn reclaim_space(&self) -> Result<bool, Error> {
+    pub(crate) async fn reclaim_space(&self) -> Result<bool, Error> {
         let space = match self.read(&Caller::CHECKED, ReadOp::ReclaimSpace).await {
             Ok(Answer::StatFs(space)) => space,
             Ok(other) => return Err(unexpected("reclaim space", &other)),
@@ -445,7 +449,7 @@ impl Metadata {
         Ok(space.returning > 0)
     }
 
-    pub fn note_close(&self, ino: Ino) {
+    pub(crate) fn note_close(&self, ino: Ino) {
         let mut state = self.state();
         if state.renewals.note_close(ino) {
             self.session.work.notify_one();
@@ -457,9 +461,9 @@ impl Metadata {
 
     /// Requests delegations for new directories, and with `existing` for others too. Returns false if the client's
     /// certificate is restricted.
-    pub fn enable_delegations(&self, existing: bool) -> bool {
+    pub(crate) fn enable_delegations(&self, existing: bool) -> bool {
         let roles = [role::ADMIN, role::MOUNT];
-        let is_unrestricted = |principal: &Principal| roles.contains(&principal.part.as_str());
+        let is_unrestricted = |principal: &Principal| roles.contains(&principal.role.as_str());
         if !self.io.badges().iter().all(is_unrestricted) {
             return false;
         }
@@ -477,7 +481,7 @@ impl Metadata {
     }
 
     /// Sends commands without a batching delay until the returned guard is dropped.
-    pub fn urgently(&self) -> impl Drop {
+    pub(crate) fn urgently(&self) -> impl Drop {
         let has_queued = {
             let mut state = self.state();
             state.hooks.urgent += 1;
@@ -490,7 +494,7 @@ impl Metadata {
     }
 
     /// Evicts the cache and requests no delegations until shortly after the returned guard is dropped.
-    pub fn pause_delegations(self: &Arc<Self>, recalled: Ino) -> impl Drop + use<> {
+    pub(crate) fn pause_delegations(self: &Arc<Self>, recalled: Ino) -> impl Drop + use<> {
         self.state()
             .hooks
             .delegations
@@ -499,24 +503,24 @@ impl Metadata {
     }
 
     /// Whether the session holds a delegation for the directory, cached or not.
-    pub fn is_delegated(&self, dir: Ino) -> bool {
+    pub(crate) fn is_delegated(&self, dir: Ino) -> bool {
         self.state().hooks.delegations.is_delegated(dir)
     }
 
     /// The cached directory that has this name.
-    pub fn directory_at(&self, at: &At) -> Option<Ino> {
+    pub(crate) fn directory_at(&self, at: &At) -> Option<Ino> {
         self.state().hooks.delegations.directory_at(at)
     }
 
     /// The inode that has a name, or `Some(None)` if there is none. `None` unless a valid delegation tells.
-    pub fn cached_entry(&self, at: &At) -> Option<Option<Ino>> {
+    pub(crate) fn cached_entry(&self, at: &At) -> Option<Option<Ino>> {
         let state = self.state();
         let target = state.hooks.delegations.entry(at)?.map(|(ino, _)| ino);
         state.renewals.is_alive(self.io.mono_ns()).then_some(target)
     }
 
     /// The attributes of an inode that is cached under a valid delegation.
-    pub fn cached_attr(&self, ino: Ino) -> Option<Attr> {
+    pub(crate) fn cached_attr(&self, ino: Ino) -> Option<Attr> {
         let state = self.state();
         let is_alive = state.renewals.is_alive(self.io.mono_ns());
         state
@@ -528,17 +532,17 @@ impl Metadata {
     }
 
     /// Whether the session cannot have expired yet.
-    pub fn is_session_alive(&self) -> bool {
+    pub(crate) fn is_session_alive(&self) -> bool {
         self.state().renewals.is_alive(self.io.mono_ns())
     }
 
     /// How often the NameNode's result differed from the local one.
-    pub fn mispredictions(&self) -> u64 {
+    pub(crate) fn mispredictions(&self) -> u64 {
         self.state().hooks.mispredictions
     }
 
     /// Has a file's queued `Create` allocate its first block. Returns false if it is too late.
-    pub fn want_first_block(&self, ino: Ino) -> bool {
+    pub(crate) fn want_first_block(&self, ino: Ino) -> bool {
         let mut state = self.state();
         if state.hooks.closes.is_holding() {
             self.session.work.notify_one();
@@ -547,7 +551,7 @@ impl Metadata {
     }
 
     /// Waits for the block that `Create` allocates. After `None`, the caller must allocate one.
-    pub async fn first_block(
+    pub(crate) async fn first_block(
         &self,
         ino: Ino,
         send_now: bool,
@@ -599,7 +603,7 @@ impl Metadata {
     }
 
     /// Completes a command under a delegation, if it succeeds there without any wait.
-    pub fn try_locally(&self, caller: &Caller, op: &Op, epoch: u64) -> Option<Answer> {
+    pub(crate) fn try_locally(&self, caller: &Caller, op: &Op, epoch: u64) -> Option<Answer> {
         let losses = {
             let cache = &self.state().hooks;
             cache
@@ -677,7 +681,7 @@ impl Metadata {
     }
 
     /// Like [`Metadata::wait_committed`], but also reports a conflict or an incomplete file once, as EIO.
-    pub async fn settle(&self) -> Result<(), Error> {
+    pub(crate) async fn settle(&self) -> Result<(), Error> {
         self.wait_committed().await?;
         let cache = &mut self.state().hooks;
         cache.closes.has_unreported_loss = false;
@@ -688,7 +692,7 @@ impl Metadata {
     }
 
     /// Waits until all operations completed under a delegation so far are committed.
-    pub async fn wait_committed(&self) -> Result<(), Error> {
+    pub(crate) async fn wait_committed(&self) -> Result<(), Error> {
         let deadline = self.deadline();
         let last = self.state().hooks.delegations.last();
         self.wait_for_ticket(last, deadline).await

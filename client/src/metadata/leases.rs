@@ -10,7 +10,7 @@ use boomfs_wire::{Attr, Ino};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
-pub struct Leases {
+pub(crate) struct Leases {
     /// Leases without a writer, with the file's attributes. `None` if a release got no reply.
     spare: HashMap<Ino, Option<Attr>>,
     /// Releases whose replies overtook those of earlier commands, by sequence number.
@@ -27,7 +27,7 @@ pub struct Leases {
 
 impl Leases {
     /// Records a lease granted by command `seq`. A writer may already hold it.
-    pub fn granted(&mut self, attr: &Attr, seq: u64) {
+    pub(crate) fn granted(&mut self, attr: &Attr, seq: u64) {
         let mut later = self.returned.range(seq..);
         if !later.any(|(_, ino)| *ino == attr.ino) {
             self.spare.insert(attr.ino, Some(attr.clone()));
@@ -35,50 +35,50 @@ impl Leases {
     }
 
     /// Records a release by command `seq`, which voids earlier grants. All replies up to `acked` have arrived.
-    pub fn returned(&mut self, ino: Ino, seq: u64, acked: u64) {
+    pub(crate) fn returned(&mut self, ino: Ino, seq: u64, acked: u64) {
         self.spare.remove(&ino);
         self.returned.insert(seq, ino);
         self.returned = self.returned.split_off(&(acked + 1));
     }
 
     /// Updates the attributes stored with a spare lease.
-    pub fn refresh(&mut self, attr: &Attr) {
+    pub(crate) fn refresh(&mut self, attr: &Attr) {
         if let Some(Some(known)) = self.spare.get_mut(&attr.ino) {
             known.clone_from(attr);
         }
     }
 
     /// Records a release whose outcome is unknown.
-    pub fn mark_in_doubt(&mut self, ino: Ino) {
+    pub(crate) fn mark_in_doubt(&mut self, ino: Ino) {
         self.spare.insert(ino, None);
     }
 
     /// Takes a lease for a writer.
-    pub fn take(&mut self, ino: Ino) -> Option<Attr> {
+    pub(crate) fn take(&mut self, ino: Ino) -> Option<Attr> {
         self.spare.remove(&ino).flatten()
     }
 
     /// Takes a spare lease in order to release it.
-    pub fn take_spare(&mut self, ino: Ino) -> bool {
+    pub(crate) fn take_spare(&mut self, ino: Ino) -> bool {
         self.spare.remove(&ino).is_some()
     }
 
     /// Drops the state of an expired session.
-    pub fn lose(&mut self) {
+    pub(crate) fn lose(&mut self) {
         self.spare.clear();
         self.returned.clear();
         self.recalled.clear();
     }
 
     /// Queues a recall unless it is in progress.
-    pub fn recall(&mut self, ino: Ino) {
+    pub(crate) fn recall(&mut self, ino: Ino) {
         if !self.returning.contains_key(&ino) {
             self.recalled.insert(ino);
         }
     }
 
     /// Starts the next recall. [`Leases::finish_recall`] must follow.
-    pub fn start_recall(&mut self, now_ns: u64) -> Option<Ino> {
+    pub(crate) fn start_recall(&mut self, now_ns: u64) -> Option<Ino> {
         let ino = self.recalled.pop_first()?;
         self.returning.insert(ino, now_ns);
         Some(ino)
@@ -86,7 +86,7 @@ impl Leases {
 
     /// Ends a recall. The other client's backoff is about as long as the recall took, so the lease is not reacquired
     /// before its next retry.
-    pub fn finish_recall(&mut self, ino: Ino, now_ns: u64) {
+    pub(crate) fn finish_recall(&mut self, ino: Ino, now_ns: u64) {
         let since_ns = self.returning.remove(&ino).unwrap_or(now_ns);
         let waited_ns = now_ns.saturating_sub(since_ns);
         let pause_ns = waited_ns
@@ -98,7 +98,7 @@ impl Leases {
     }
 
     /// The time until the lease may be reacquired.
-    pub fn yield_for_ns(&mut self, ino: Ino, now_ns: u64) -> u64 {
+    pub(crate) fn yield_for_ns(&mut self, ino: Ino, now_ns: u64) -> u64 {
         let left_ns = self
             .yield_until_ns
             .get(&ino)
@@ -110,7 +110,7 @@ impl Leases {
     }
 
     /// Marks the start or end of a lock recall.
-    pub fn set_returning_locks(&mut self, ino: Ino, in_progress: bool) {
+    pub(crate) fn set_returning_locks(&mut self, ino: Ino, in_progress: bool) {
         if in_progress {
             self.unlocking.insert(ino);
         } else {
@@ -119,7 +119,7 @@ impl Leases {
     }
 
     /// The inodes with a recall in progress. Also prunes expired yield times.
-    pub fn returning(&mut self, now_ns: u64) -> Vec<Ino> {
+    pub(crate) fn returning(&mut self, now_ns: u64) -> Vec<Ino> {
         self.yield_until_ns.retain(|_, until_ns| *until_ns > now_ns);
         let locks = self.unlocking.iter();
         let locks = locks.filter(|ino| !self.returning.contains_key(*ino));

@@ -42,7 +42,7 @@ impl Delegations {
     }
 
     /// The answer to a request for the first `limit` entries, if those are all and are known.
-    pub fn list(&self, ino: Ino, limit: u32, mono_ns: u64) -> Option<Answer> {
+    pub(crate) fn list(&self, ino: Ino, limit: u32, mono_ns: u64) -> Option<Answer> {
         let dir = self.dirs.get(&ino)?;
         let listing = dir.listing.as_ref()?;
         if listing.entries.len() >= limit as usize {

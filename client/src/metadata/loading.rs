@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 /// The next step toward completing an operation locally.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(crate) enum Need {
     /// The delegation of this directory, or of the directory of this file.
     Delegation(Ino),
     /// The next page of a delegated directory.
@@ -26,7 +26,7 @@ impl Delegations {
     }
 
     /// Whether to read more of a directory's entries into the cache. Counts down the delay after an eviction.
-    pub fn wants_entries(&mut self, dir: Ino, mono_ns: u64) -> bool {
+    pub(crate) fn wants_entries(&mut self, dir: Ino, mono_ns: u64) -> bool {
         if !self.can_load(dir) || self.is_paused(mono_ns) {
             return false;
         }
@@ -41,7 +41,7 @@ impl Delegations {
     }
 
     /// The cookie at which loading continues, unless the directory is complete or too large to cache whole.
-    pub fn next_page(&self, dir: Ino) -> Option<u64> {
+    pub(crate) fn next_page(&self, dir: Ino) -> Option<u64> {
         let Some(cached) = self.dirs.get(&dir) else {
             return Some(0);
         };
@@ -63,7 +63,7 @@ impl Delegations {
     }
 
     /// What a lookup lacks. Lookups never request a delegation.
-    pub fn need_for_lookup(&mut self, at: &At, mono_ns: u64) -> Option<Need> {
+    pub(crate) fn need_for_lookup(&mut self, at: &At, mono_ns: u64) -> Option<Need> {
         let [name] = at.path.as_slice() else {
             return None;
         };
@@ -98,7 +98,7 @@ impl Delegations {
     }
 
     /// What a command lacks, if it is worth getting.
-    pub fn need(&mut self, op: &Op, mono_ns: u64) -> Option<Need> {
+    pub(crate) fn need(&mut self, op: &Op, mono_ns: u64) -> Option<Need> {
         match op {
             Op::Mkdir { at, .. }
             | Op::Create { at, .. }
@@ -126,7 +126,7 @@ impl Delegations {
     }
 
     /// Records the reply to a request for existing directories. `returns` is the count when it was queued.
-    pub fn granted(&mut self, dirs: &[Ino], stamp_ns: i64, returns: u64, mono_ns: u64) {
+    pub(crate) fn granted(&mut self, dirs: &[Ino], stamp_ns: i64, returns: u64, mono_ns: u64) {
         self.clock.observe(stamp_ns, mono_ns);
         if returns == self.returns {
             self.covers_files = true;
@@ -140,7 +140,7 @@ impl Delegations {
     }
 
     /// The directories to read together with the first page of `dir`. Each is returned only once.
-    pub fn take_unread(&mut self, dir: Ino) -> Vec<Ino> {
+    pub(crate) fn take_unread(&mut self, dir: Ino) -> Vec<Ino> {
         let mut taken = Vec::new();
         while taken.len() < limits::DIRECTORIES_AHEAD
             && let Some(next) = self.unread.pop_front()
@@ -153,7 +153,7 @@ impl Delegations {
 
     /// Caches the reply to a read of `name`, or of the page after a cookie if `name` is empty. Returns false if the
     /// reply cannot be used.
-    pub fn load(
+    pub(crate) fn load(
         &mut self,
         page: &DelegatedPage,
         name: &Name,
@@ -235,7 +235,7 @@ impl Delegations {
     }
 
     /// The request for these directories. During a tree walk it includes their descendants.
-    pub fn request(&self, inodes: Vec<Ino>, mono_ns: u64) -> Op {
+    pub(crate) fn request(&self, inodes: Vec<Ino>, mono_ns: u64) -> Op {
         let descendants = u32::try_from(self.policy.ahead(mono_ns)).unwrap_or(0);
         Op::DelegateExisting {
             inodes,
@@ -244,7 +244,7 @@ impl Delegations {
     }
 
     /// During a tree walk, the request for the subdirectories and siblings of a directory that are not held yet.
-    pub fn request_ahead(&mut self, dir: Ino, mono_ns: u64) -> Option<Op> {
+    pub(crate) fn request_ahead(&mut self, dir: Ino, mono_ns: u64) -> Option<Op> {
         let parent = self
             .dirs
             .get(&dir)

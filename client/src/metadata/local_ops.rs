@@ -11,7 +11,7 @@ use crate::metadata::directory::{Dir, Target};
 use boomfs_wire::{Answer, At, Attr, Caller, Failure, Ino, Kind, Name, Op, errno};
 
 /// The outcome of trying a command locally.
-pub enum Local {
+pub(crate) enum Local {
     /// The result is final and nothing more needs to be queued.
     Answered(Result<Answer, Failure>),
     /// The cache was changed, and `op` must be queued for the NameNode.
@@ -32,7 +32,7 @@ const ALL_BITS: u32 = 0o7777;
 const STICKY: u32 = 0o1000;
 
 /// Whether the name is valid for a directory entry.
-pub fn is_name(name: &Name) -> bool {
+pub(crate) fn is_name(name: &Name) -> bool {
     let bad = |byte: &u8| matches!(byte, b'/' | 0);
     let dots: [&[u8]; 3] = [b"", b".", b".."];
     name.len() <= limits::NAME && !dots.contains(&name.as_slice()) && !name.iter().any(bad)
@@ -91,7 +91,7 @@ fn applied(answer: Answer, op: &Op, at_ns: i64, changes: Vec<Ino>) -> Option<Loc
 
 impl Delegations {
     /// Whether the command is a candidate for local completion.
-    pub fn concerns(&self, op: &Op) -> bool {
+    pub(crate) fn concerns(&self, op: &Op) -> bool {
         let at = match op {
             Op::Mkdir { at, .. }
             | Op::Create { at, .. }
@@ -109,7 +109,12 @@ impl Delegations {
     }
 
     /// Resolves a name from the cache. `None` if the NameNode must be asked.
-    pub fn resolve(&self, caller: &Caller, at: &At, follow: bool) -> Option<Result<Ino, Failure>> {
+    pub(crate) fn resolve(
+        &self,
+        caller: &Caller,
+        at: &At,
+        follow: bool,
+    ) -> Option<Result<Ino, Failure>> {
         let ino = match at.path.as_slice() {
             [] => at.base,
             [_] if !may_search(caller, self.attr(at.base)?) => return None,
@@ -125,7 +130,7 @@ impl Delegations {
     }
 
     /// What a command that is about to be applied finds in the cache.
-    pub fn precondition(&self, op: &Op) -> Precondition {
+    pub(crate) fn precondition(&self, op: &Op) -> Precondition {
         let entry = |at: &At| (at.clone(), self.entry(at).flatten().map(|(ino, _)| ino));
         let mut found = Precondition::default();
         match op {
@@ -140,7 +145,7 @@ impl Delegations {
     }
 
     /// Applies a command to the cache if its result is certain.
-    pub fn apply(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> Local {
+    pub(crate) fn apply(&mut self, caller: &Caller, op: &Op, mono_ns: u64) -> Local {
         if !self.has_room() {
             return Local::Remote;
         }
@@ -316,8 +321,10 @@ impl Delegations {
         let mut op = op.clone();
         match &mut op {
             Op::Mkdir {
-                ino: number, lend, ..
-            } => (*number, *lend) = (ino, true),
+                ino: number,
+                delegate,
+                ..
+            } => (*number, *delegate) = (ino, true),
             Op::Create { ino: number, .. } | Op::Symlink { ino: number, .. } => *number = ino,
             _ => {}
         }

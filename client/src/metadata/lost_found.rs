@@ -11,20 +11,20 @@ use std::time::Duration;
 
 const LOST_FOUND: &str = "lost+found";
 
-pub fn entry(dir: Ino, name: impl Into<Vec<u8>>) -> At {
+pub(crate) fn entry(dir: Ino, name: impl Into<Vec<u8>>) -> At {
     let (base, path) = (dir, vec![name.into()]);
     At { base, path }
 }
 
 /// Whether the same request may succeed later.
-pub fn is_temporary(error: &Error) -> bool {
+pub(crate) fn is_temporary(error: &Error) -> bool {
     !matches!(error, Error::Refused(_))
         || [errno::EAGAIN, errno::ENOSPC, errno::ESTALE].contains(&error.errno())
 }
 
 impl Metadata {
     /// Records a conflict, which the next sync reports. With `file`, its writes are saved too.
-    pub fn add_conflict(&self, owner: &Caller, text: String, file: Option<Ino>) {
+    pub(crate) fn add_conflict(&self, owner: &Caller, text: String, file: Option<Ino>) {
         tracing::error!("conflict: {text}");
         let why = format!("conflict: {text}; see /{LOST_FOUND} and the mount's log");
         self.state().hooks.defer_error(&why);
@@ -80,7 +80,7 @@ impl Metadata {
             at: at.clone(),
             mode: mode.into(),
             ino: Ino(0),
-            lend: false,
+            delegate: false,
         };
         expect_attr(
             "mkdir",
@@ -89,7 +89,7 @@ impl Metadata {
     }
 
     /// The directory for a user's conflicts, and its path in the partition.
-    pub async fn conflict_directory(&self, owner: &Caller) -> Result<(Ino, String), Error> {
+    pub(crate) async fn conflict_directory(&self, owner: &Caller) -> Result<(Ino, String), Error> {
         let mut known = self.conflict_dirs.lock().await;
         if let Some((dir, path)) = known.get(&owner.uid)
             && self.find_committed(&at_inode(*dir)).await?.is_some()
@@ -123,7 +123,11 @@ impl Metadata {
     }
 
     /// Creates or opens a file in a directory for conflicts, and acquires its lease.
-    pub async fn open_conflict_file(&self, owner: &Caller, at: At) -> Result<(Attr, u64), Error> {
+    pub(crate) async fn open_conflict_file(
+        &self,
+        owner: &Caller,
+        at: At,
+    ) -> Result<(Attr, u64), Error> {
         let op = Op::Create {
             at,
             kind: Kind::File,

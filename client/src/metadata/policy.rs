@@ -30,7 +30,7 @@ struct Backoff {
 }
 
 #[derive(Debug, Default)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// The changes of the current burst, or the remaining penalty if negative.
     changes: i32,
     last_change_ns: u64,
@@ -39,7 +39,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub fn note_change(&mut self, now_ns: u64) {
+    pub(crate) fn note_change(&mut self, now_ns: u64) {
         if self.is_idle(now_ns) {
             (self.changes, self.credit) = (0, 0);
         }
@@ -52,17 +52,17 @@ impl Policy {
     }
 
     /// Records the first change to a directory that was read from the NameNode.
-    pub fn note_directory(&mut self) {
+    pub(crate) fn note_directory(&mut self) {
         self.credit = (self.credit + CREDIT_PER_DIRECTORY).min(CREDIT_WITHHELD + REQUEST);
     }
 
     /// A request did not let the change complete locally.
-    pub fn note_failure(&mut self) {
+    pub(crate) fn note_failure(&mut self) {
         self.changes = self.changes.min(-FAILURE_PENALTY);
     }
 
     /// Another client needed `dir`. It is left alone for a time that doubles with each recall.
-    pub fn note_recall(&mut self, dir: Ino, now_ns: u64) {
+    pub(crate) fn note_recall(&mut self, dir: Ino, now_ns: u64) {
         self.changes = -RECALL_PENALTY;
         let is_recent = |backoff: &Backoff| now_ns < backoff.until_ns + backoff.span_ns;
         if self.backoffs.len() >= BACKOFFS {
@@ -78,18 +78,18 @@ impl Policy {
         self.backoffs.insert(dir, Backoff { until_ns, span_ns });
     }
 
-    pub fn may_request(&self, ino: Ino, now_ns: u64) -> bool {
+    pub(crate) fn may_request(&self, ino: Ino, now_ns: u64) -> bool {
         self.changes >= BURST && !self.avoids(ino, now_ns)
     }
 
-    pub fn avoids(&self, dir: Ino, now_ns: u64) -> bool {
+    pub(crate) fn avoids(&self, dir: Ino, now_ns: u64) -> bool {
         self.backoffs
             .get(&dir)
             .is_some_and(|backoff| now_ns < backoff.until_ns)
     }
 
     /// How many directories may be requested ahead of use.
-    pub fn ahead(&self, now_ns: u64) -> usize {
+    pub(crate) fn ahead(&self, now_ns: u64) -> usize {
         match self.is_idle(now_ns) {
             true => 0,
             false => self.credit.saturating_sub(CREDIT_WITHHELD),
@@ -97,7 +97,7 @@ impl Policy {
     }
 
     /// Takes as many of `dirs` as may be requested ahead of use, in listing order.
-    pub fn take_ahead(&mut self, dirs: &mut Vec<Ino>, now_ns: u64) -> Vec<Ino> {
+    pub(crate) fn take_ahead(&mut self, dirs: &mut Vec<Ino>, now_ns: u64) -> Vec<Ino> {
         let count = dirs.len().min(self.ahead(now_ns));
         self.credit -= count;
         dirs.drain(..count).collect()

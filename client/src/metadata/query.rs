@@ -30,7 +30,10 @@ pub struct QueryStream {
 }
 
 impl Metadata {
-    pub fn open_query(&self, request: QueryRequest) -> Boxed<'_, Result<QueryStream, Error>> {
+    pub(crate) fn open_query(
+        &self,
+        request: QueryRequest,
+    ) -> Boxed<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let (subject, deadline) = (|| Subject::bare("query"), self.deadline());
             let is_subscription = request.mode.is_subscription();

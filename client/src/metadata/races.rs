@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 /// What a command may change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Touch {
+pub(crate) enum Touch {
     /// An inode's attributes, or a directory's entries.
     Inode(Ino),
     /// The inode behind a name.
@@ -18,7 +18,7 @@ pub enum Touch {
 
 impl Touch {
     /// The one list of the effects that commands have on cached state.
-    pub fn of(op: &Op) -> Vec<Touch> {
+    pub(crate) fn of(op: &Op) -> Vec<Touch> {
         let named = |at: &At| match at.path.as_slice() {
             [] => vec![Touch::Inode(at.base)],
             [name] => vec![Touch::Inode(at.base), Touch::Entry(at.base, name.clone())],
@@ -65,26 +65,26 @@ impl Touch {
 
 /// For each read in progress, what was touched while it ran.
 #[derive(Debug, Default)]
-pub struct Races {
+pub(crate) struct Races {
     reads: HashMap<u64, HashSet<Touch>>,
     last: u64,
 }
 
 impl Races {
     /// Starts a read and returns its number. `pending` is what uncommitted commands touch.
-    pub fn begin(&mut self, pending: HashSet<Touch>) -> u64 {
+    pub(crate) fn begin(&mut self, pending: HashSet<Touch>) -> u64 {
         self.last += 1;
         self.reads.insert(self.last, pending);
         self.last
     }
 
-    pub fn note(&mut self, touch: &Touch) {
+    pub(crate) fn note(&mut self, touch: &Touch) {
         for touched in self.reads.values_mut() {
             touched.insert(touch.clone());
         }
     }
 
-    pub fn end(&mut self, read: u64) -> Option<HashSet<Touch>> {
+    pub(crate) fn end(&mut self, read: u64) -> Option<HashSet<Touch>> {
         self.reads.remove(&read)
     }
 }

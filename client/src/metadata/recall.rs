@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A callback from the NameNode.
-pub enum Recall {
+pub(crate) enum Recall {
     /// Another client needs this write lease or delegation. [`Metadata::finish_recall`] must follow.
     Inode(Ino),
     /// Another client wants to lock the file, or has changed its locks.
@@ -31,7 +31,7 @@ pub enum Recall {
 impl Metadata {
     /// Acquires a write lease or takes a spare one. Returns the file's attributes and the session's epoch.
     /// With `stream`, the lease is granted only while the file's stream has that epoch.
-    pub async fn take_lease(
+    pub(crate) async fn take_lease(
         &self,
         ino: Ino,
         stream: Option<u64>,
@@ -74,13 +74,17 @@ impl Metadata {
     }
 
     /// Like [`Metadata::take_lease`], after all earlier commands on the file, so that the attributes show their effects.
-    pub async fn retake_lease(&self, ino: Ino, deadline: Deadline) -> Result<(Attr, u64), Error> {
+    pub(crate) async fn retake_lease(
+        &self,
+        ino: Ino,
+        deadline: Deadline,
+    ) -> Result<(Attr, u64), Error> {
         self.state().hooks.leases.take_spare(ino);
         self.take_lease(ino, None, deadline).await
     }
 
     /// Releases a lease that an earlier process has left.
-    pub fn release_inherited_lease(&self, ino: Ino) {
+    pub(crate) fn release_inherited_lease(&self, ino: Ino) {
         let command = Command::new(&Caller::CHECKED, Op::ReleaseLease { ino }, None);
         self.state().submit_unawaited(command, self.io.mono_ns());
         self.session.work.notify_one();
@@ -88,7 +92,7 @@ impl Metadata {
 
     /// Releases a lease. If the outcome is unknown, the next recall releases it again. With `lazily`, the command only
     /// joins the next batch, and this call does not wait for it.
-    pub async fn release_lease(
+    pub(crate) async fn release_lease(
         &self,
         caller: &Caller,
         ino: Ino,
@@ -120,21 +124,21 @@ impl Metadata {
     }
 
     /// Acknowledges [`Recall::Flush`].
-    pub fn flushed(&self) {
+    pub(crate) fn flushed(&self) {
         self.state().hooks.flushes.finish();
         self.session.work.notify_one();
         self.state().hooks.recalled.notify_one();
     }
 
     /// Acknowledges [`Recall::MappedPages`].
-    pub fn written_back(&self) {
+    pub(crate) fn written_back(&self) {
         self.state().hooks.write_backs.finish();
         self.session.work.notify_one();
         self.state().hooks.recalled.notify_one();
     }
 
     /// Releases a lease that no writer holds, if there is one.
-    pub async fn release_spare_lease(&self, ino: Ino) {
+    pub(crate) async fn release_spare_lease(&self, ino: Ino) {
         let epoch = {
             let mut state = self.state();
             if !state.hooks.leases.take_spare(ino) {
@@ -147,7 +151,7 @@ impl Metadata {
     }
 
     /// Marks the start or end of a lock recall. Renewals report recalls in progress.
-    pub fn set_returning_locks(&self, ino: Ino, in_progress: bool) {
+    pub(crate) fn set_returning_locks(&self, ino: Ino, in_progress: bool) {
         self.state()
             .hooks
             .leases
@@ -155,7 +159,7 @@ impl Metadata {
     }
 
     /// Acknowledges [`Recall::Inode`].
-    pub fn finish_recall(&self, ino: Ino) {
+    pub(crate) fn finish_recall(&self, ino: Ino) {
         let now_ns = self.io.mono_ns();
         self.state().hooks.leases.finish_recall(ino, now_ns);
     }
@@ -163,7 +167,7 @@ impl Metadata {
 
 /// Waits for the next recall; `None` once the session is stopped. It does not borrow [`Metadata`], so a waiting task
 /// does not keep the client alive.
-pub async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
+pub(crate) async fn next_recall(session: &Session<Cache>, io: &Io) -> Option<Recall> {
     let mut stop = session.stop.subscribe();
     loop {
         let recalled = {

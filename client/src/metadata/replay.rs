@@ -64,7 +64,7 @@ impl Operation {
 
 impl Metadata {
     /// Returns once no queued operation needs a check.
-    pub async fn replay(&self) {
+    pub(crate) async fn replay(&self) {
         let _replaying = self.replaying.lock().await;
         let committed = Arc::clone(&self.state().hooks.committed);
         let mut backoff = Backoff::new();
@@ -238,7 +238,7 @@ impl Metadata {
     async fn run(&self, id: Position, operation: &Operation) -> Result<Option<String>, Error> {
         let mut op = operation.op.clone();
         match &mut op {
-            Op::Mkdir { lend, .. } => *lend = false,
+            Op::Mkdir { delegate, .. } => *delegate = false,
             // The release of a lease without writes may have been discarded. A writer that is still open gets a new one.
             Op::Create {
                 ino,

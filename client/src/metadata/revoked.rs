@@ -5,7 +5,7 @@ use boomfs_wire::{Ino, Op};
 use std::collections::HashMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Claim {
+pub(crate) enum Claim {
     Lease(Ino),
     Locks(Ino),
     Delegations,
@@ -13,7 +13,7 @@ pub enum Claim {
 
 impl Claim {
     /// What a command relies on if it is bound to an epoch.
-    pub fn of(op: &Op) -> Option<Claim> {
+    pub(crate) fn of(op: &Op) -> Option<Claim> {
         match op {
             Op::SetLocks { ino, .. } => Some(Claim::Locks(*ino)),
             Op::Punch { ino, .. } | Op::PrepareFile { ino } | Op::ReleaseLease { ino } => {
@@ -30,20 +30,20 @@ impl Claim {
 
 /// The first epoch and sequence number whose grants of a claim are valid.
 #[derive(Debug, Default)]
-pub struct Revoked(HashMap<Claim, (u64, u64)>);
+pub(crate) struct Revoked(HashMap<Claim, (u64, u64)>);
 
 impl Revoked {
-    pub fn insert(&mut self, claim: Claim, epoch: u64, seq: u64) {
+    pub(crate) fn insert(&mut self, claim: Claim, epoch: u64, seq: u64) {
         self.0.insert(claim, (epoch, seq));
     }
 
     /// Whether a claim that was acquired in this epoch is lost.
-    pub fn since_epoch(&self, claim: Claim, epoch: u64) -> bool {
+    pub(crate) fn since_epoch(&self, claim: Claim, epoch: u64) -> bool {
         self.0.get(&claim).is_some_and(|(first, _)| epoch < *first)
     }
 
     /// Whether a claim that this command has acquired is lost. Its reply may arrive after the loss.
-    pub fn since_command(&self, claim: Claim, seq: u64) -> bool {
+    pub(crate) fn since_command(&self, claim: Claim, seq: u64) -> bool {
         self.0.get(&claim).is_some_and(|(_, first)| seq < *first)
     }
 }

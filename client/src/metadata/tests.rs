@@ -178,7 +178,7 @@ fn before_mkdir() -> (State, Op) {
         at: named(1, "d"),
         mode: 0o755.into(),
         ino: Ino(0),
-        lend: false,
+        delegate: false,
     };
     (state, mkdir)
 }
@@ -207,7 +207,7 @@ fn delegations_are_tracked_across_session_loss_and_cancellation() {
     let (mut state, mkdir) = before_mkdir();
     // The session expires while the command is queued.
     let _answer = enqueue(&mut state, mkdir);
-    let delegates = |next: &Command<Tag>| matches!(next.op, Op::Mkdir { lend: true, .. });
+    let delegates = |next: &Command<Tag>| matches!(next.op, Op::Mkdir { delegate: true, .. });
     assert!(state.queue.iter().all(delegates));
     state.lose_session(77);
     assert!(state.queue.len() == 1 && !state.queue.iter().any(delegates));

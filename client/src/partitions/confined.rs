@@ -38,7 +38,7 @@ fn needs_walk(targets: Targets<'_>) -> bool {
 
 impl Router {
     /// Runs a command in the partition of its target. One without a target goes to `own`.
-    pub fn command<'a>(
+    pub(crate) fn command<'a>(
         &'a self,
         own: &'a Layers,
         caller: &'a Caller,
@@ -60,7 +60,7 @@ impl Router {
     }
 
     /// Like [`Router::command`], for a read request.
-    pub fn read<'a>(
+    pub(crate) fn read<'a>(
         &'a self,
         own: &'a Layers,
         caller: &'a Caller,

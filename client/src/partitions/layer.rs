@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 /// The number under which the journal has the session with the configured NameNodes, whichever partition they serve.
-pub const FIRST: u32 = u32::MAX;
+pub(crate) const FIRST: u32 = u32::MAX;
 
 /// The lower layers for one partition.
 #[derive(Clone)]
-pub struct Layers {
+pub(crate) struct Layers {
     /// The partition. For the configured NameNodes it is 0, whichever they serve.
     pub number: u32,
     pub meta: Arc<Metadata>,
@@ -71,7 +71,7 @@ pub(super) struct State {
     follows_map: bool,
 }
 
-pub struct Router {
+pub(crate) struct Router {
     /// The session with the configured NameNodes.
     pub first: Layers,
     pub locking: Arc<SharedLockState>,
@@ -89,7 +89,7 @@ pub struct Router {
 }
 
 impl Router {
-    pub async fn connect(
+    pub(crate) async fn connect(
         io: Io,
         config: Config,
         observer: bool,
@@ -102,7 +102,7 @@ impl Router {
         let is_restricted = io
             .badges()
             .iter()
-            .any(|badge| role::LIMITED.contains(&badge.part.as_str()));
+            .any(|badge| role::LIMITED.contains(&badge.role.as_str()));
         let meta = Metadata::connect(io, config, observer, journal.of_partition(FIRST)).await?;
         let (cluster, locking) = (meta.session.cluster(), Arc::default());
         Ok(Arc::new_cyclic(|this| Router {
@@ -118,12 +118,12 @@ impl Router {
         }))
     }
 
-    pub fn is_partitioned(&self) -> bool {
+    pub(crate) fn is_partitioned(&self) -> bool {
         self.is_partitioned.load(Ordering::Acquire)
     }
 
     /// All sessions that have been opened.
-    pub fn all(&self) -> impl Iterator<Item = Cow<'_, Layers>> + Send {
+    pub(crate) fn all(&self) -> impl Iterator<Item = Cow<'_, Layers>> + Send {
         let others = match self.is_partitioned() {
             true => self.state.lock().opened.values().cloned().collect(),
             false => Vec::new(),
@@ -132,7 +132,11 @@ impl Router {
     }
 
     /// Applies a setting to every session, now and later. It replaces an earlier one of the same name.
-    pub fn configure(&self, name: &'static str, setting: impl Fn(&Layers) + Send + Sync + 'static) {
+    pub(crate) fn configure(
+        &self,
+        name: &'static str,
+        setting: impl Fn(&Layers) + Send + Sync + 'static,
+    ) {
         let mut state = self.state.lock();
         state
             .opened
@@ -143,7 +147,7 @@ impl Router {
     }
 
     /// The session that serves an inode, as far as is known without a request.
-    pub fn known(&self, ino: Ino) -> Cow<'_, Layers> {
+    pub(crate) fn known(&self, ino: Ino) -> Cow<'_, Layers> {
         if !self.is_partitioned() {
             return Cow::Borrowed(&self.first);
         }
@@ -154,7 +158,7 @@ impl Router {
     }
 
     /// The session that serves an inode. One that does not exist gets the first.
-    pub async fn of(&self, ino: Ino) -> Result<Cow<'_, Layers>, Error> {
+    pub(crate) async fn of(&self, ino: Ino) -> Result<Cow<'_, Layers>, Error> {
         if !self.is_restricted && ino.partition() != 0 {
             self.learn(ino.partition()).await?;
         }
@@ -162,7 +166,7 @@ impl Router {
     }
 
     /// The session with a partition. Fails with ENOENT if there is no such partition.
-    pub async fn partition(&self, number: u32) -> Result<Cow<'_, Layers>, Error> {
+    pub(crate) async fn partition(&self, number: u32) -> Result<Cow<'_, Layers>, Error> {
         self.learn(number).await?;
         let why = "there is no such partition; see `boomfs partition list`";
         let layers = self.open(&mut self.state.lock(), number);
@@ -171,7 +175,7 @@ impl Router {
 
     /// Like [`Router::partition`], but prefers the configured NameNodes if they serve that partition. The result must not
     /// be used for file data.
-    pub async fn administered(&self, number: u32) -> Result<Cow<'_, Layers>, Error> {
+    pub(crate) async fn administered(&self, number: u32) -> Result<Cow<'_, Layers>, Error> {
         self.learn(number).await?;
         let first = self.state.lock().map.first;
         match number == first {
@@ -214,7 +218,7 @@ impl Router {
     }
 
     /// All partitions, from a map that is at most `max_age_ns` old.
-    pub async fn partitions(&self, max_age_ns: u64) -> Result<Vec<Partition>, Error> {
+    pub(crate) async fn partitions(&self, max_age_ns: u64) -> Result<Vec<Partition>, Error> {
         self.fetch_map(max_age_ns).await?;
         Ok(self.state.lock().map.partitions.values().cloned().collect())
     }

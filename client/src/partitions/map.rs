@@ -6,7 +6,7 @@ use boomfs_wire::{At, Caller, Ino, Partition};
 use std::collections::{BTreeMap, HashMap};
 
 #[derive(Default)]
-pub struct Map {
+pub(crate) struct Map {
     /// Empty until it is first fetched.
     pub partitions: BTreeMap<u32, Partition>,
     /// The partition of the configured NameNodes.
@@ -23,7 +23,7 @@ pub struct Map {
 }
 
 /// An absolute path that leads into a partition.
-pub struct Entrance {
+pub(crate) struct Entrance {
     pub partition: u32,
     pub top: Ino,
     /// The number of components up to the top directory.
@@ -32,7 +32,7 @@ pub struct Entrance {
 
 impl Map {
     /// Replaces the list.
-    pub fn update(&mut self, first: u32, partitions: Vec<Partition>, now_ns: u64) {
+    pub(crate) fn update(&mut self, first: u32, partitions: Vec<Partition>, now_ns: u64) {
         (self.first, self.fetched_ns) = (first, Some(now_ns));
         self.partitions.clear();
         self.tops.clear();
@@ -47,7 +47,7 @@ impl Map {
     }
 
     /// The partition that serves an inode, as far as is known.
-    pub fn owner(&mut self, ino: Ino, is_restricted: bool) -> u32 {
+    pub(crate) fn owner(&mut self, ino: Ino, is_restricted: bool) -> u32 {
         if !is_restricted {
             return self.tops.get(&ino).copied().unwrap_or(ino.partition());
         }
@@ -58,7 +58,7 @@ impl Map {
     }
 
     /// Records the partition of an inode whose number is opaque. `is_open` tells which ones must not be forgotten.
-    pub fn remember(&mut self, ino: Ino, number: u32, is_open: impl Fn(Ino, u32) -> bool) {
+    pub(crate) fn remember(&mut self, ino: Ino, number: u32, is_open: impl Fn(Ino, u32) -> bool) {
         if self.recent.len() >= limits::REMEMBERED_INODES {
             self.older.retain(|ino, number| is_open(*ino, *number));
             self.older.extend(self.recent.drain());
@@ -67,7 +67,7 @@ impl Map {
     }
 
     /// The partition that a path leads into, if it starts at the root directory.
-    pub fn entrance(&self, at: &At) -> Option<Entrance> {
+    pub(crate) fn entrance(&self, at: &At) -> Option<Entrance> {
         if at.base != Ino::ROOT {
             return None;
         }
@@ -91,7 +91,7 @@ impl Map {
         None
     }
 
-    pub fn may_search(&self, partition: u32, caller: &Caller, now_ns: u64) -> bool {
+    pub(crate) fn may_search(&self, partition: u32, caller: &Caller, now_ns: u64) -> bool {
         let is_fresh = |at_ns: &u64| now_ns.saturating_sub(*at_ns) < nanos(limits::SEARCH_TTL);
         let key = || (partition, caller.uid, caller.gid, caller.groups.clone());
         caller.uid == 0
@@ -99,7 +99,7 @@ impl Map {
             || self.searched_ns.get(&key()).is_some_and(is_fresh)
     }
 
-    pub fn note_searched(&mut self, partition: u32, caller: &Caller, at_ns: u64) {
+    pub(crate) fn note_searched(&mut self, partition: u32, caller: &Caller, at_ns: u64) {
         if self.searched_ns.len() >= limits::SEARCHES {
             self.searched_ns.clear();
         }

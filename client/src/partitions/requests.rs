@@ -23,7 +23,7 @@ fn attributes(answer: &mut Answer) -> Vec<&mut Attr> {
     match answer {
         Answer::Attr(attr)
         | Answer::Made(attr, _)
-        | Answer::Unlent(attr)
+        | Answer::Undelegated(attr)
         | Answer::Stream { attr, .. } => vec![attr],
         Answer::Entries { entries, .. } => {
             entries.iter_mut().map(|entry| &mut entry.attr).collect()
@@ -83,7 +83,7 @@ impl Router {
     }
 
     /// Like [`Router::command`], but only if the paths lead to their inodes. They must be in the command's partition.
-    pub fn command_if<'a>(
+    pub(crate) fn command_if<'a>(
         &'a self,
         own: &'a Layers,
         caller: &'a Caller,

@@ -4,7 +4,7 @@ use boomfs_wire::{At, Ino, Op, ReadOp};
 
 /// How much of a path decides.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub(crate) enum Reach {
     /// The directory that has the last name.
     Parent,
     /// The inode that the path names.
@@ -13,16 +13,16 @@ pub enum Reach {
     Followed,
 }
 
-pub enum Target<'a> {
+pub(crate) enum Target<'a> {
     Inode(Ino),
     Path(&'a mut At, Reach),
 }
 
 /// The target of a request, if it has one, and a second one that must be in the same partition.
-pub type Targets<'a> = Option<(Target<'a>, Option<Target<'a>>)>;
+pub(crate) type Targets<'a> = Option<(Target<'a>, Option<Target<'a>>)>;
 
 /// An [`Op::Once`] has the targets of the command in it.
-pub fn of_command(op: &mut Op) -> Targets<'_> {
+pub(crate) fn of_command(op: &mut Op) -> Targets<'_> {
     let entry = |at| Target::Path(at, Reach::Parent);
     let target = match op {
         Op::Rename { from, to, .. }
@@ -89,7 +89,7 @@ pub fn of_command(op: &mut Op) -> Targets<'_> {
     Some((target, None))
 }
 
-pub fn of_read(op: &mut ReadOp) -> Targets<'_> {
+pub(crate) fn of_read(op: &mut ReadOp) -> Targets<'_> {
     let target = match op {
         ReadOp::Lookup { at, follow: true } => Target::Path(at, Reach::Followed),
         ReadOp::Lookup { at, follow: false } | ReadOp::LookupVia { at, .. } => {

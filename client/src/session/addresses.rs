@@ -4,7 +4,7 @@ use crate::limits;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Default)]
-pub struct Addresses {
+pub(crate) struct Addresses {
     pub configured: Vec<String>,
     /// The members, as the leader last named them.
     members: Vec<String>,
@@ -23,7 +23,7 @@ fn is_valid(addr: &str) -> bool {
 
 impl Addresses {
     /// The configured addresses, followed by the learned ones.
-    pub fn candidates(&self) -> Vec<String> {
+    pub(crate) fn candidates(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         for addr in self
             .configured
@@ -39,7 +39,7 @@ impl Addresses {
     }
 
     /// Replaces the members, and forgets former leaders.
-    pub fn set_members(&mut self, members: impl Iterator<Item = String>) {
+    pub(crate) fn set_members(&mut self, members: impl Iterator<Item = String>) {
         let valid = members.filter(|addr| is_valid(addr));
         self.members = valid.take(limits::MAX_LEARNED_ADDRESSES).collect();
         self.learned
@@ -49,7 +49,7 @@ impl Addresses {
     }
 
     /// Records the target of a redirect. Returns false if the address is invalid.
-    pub fn learn(&mut self, addr: &str) -> bool {
+    pub(crate) fn learn(&mut self, addr: &str) -> bool {
         if !is_valid(addr) {
             return false;
         }
@@ -67,7 +67,7 @@ impl Addresses {
     }
 
     /// Records the last error from a NameNode.
-    pub fn note_error(&mut self, addr: &str, why: &str) {
+    pub(crate) fn note_error(&mut self, addr: &str, why: &str) {
         // The address may have been evicted meanwhile.
         if self.candidates().iter().any(|known| known == addr) {
             self.errors.insert(addr.to_owned(), why.to_owned());
@@ -75,7 +75,7 @@ impl Addresses {
     }
 
     /// Describes the state of each NameNode, for an error message.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let all = self.candidates();
         let said = |addr: &String| self.errors.get(addr).map(|why| format!("; {addr}: {why}"));
         if let Some(connected) = &self.connected {

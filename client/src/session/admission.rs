@@ -31,14 +31,14 @@ pub async fn request_certificate(
     token: &[u8],
     deadline: Duration,
 ) -> Result<Admission, Error> {
-    let what = format!("request a certificate for role {}", badge.part);
+    let what = format!("request a certificate for role {}", badge.role);
     let failed = |why: std::io::Error| Error::data(errno::EIO, &what, why);
     let secret = PrivateKey::new(io).map_err(failed)?;
     let hello = ToNameNode::Hello {
         cluster: None,
-        peer: Peer::Newcomer {
+        peer: Peer::Enrolling {
             token: token.to_vec(),
-            part: badge.part.clone(),
+            role: badge.role.clone(),
             number: badge.number,
             key: secret.public(),
         },

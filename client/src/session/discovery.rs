@@ -22,7 +22,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 /// The unresponsive leader to which the client is still connected.
 #[derive(Clone, Debug)]
-pub struct CurrentLeader {
+pub(crate) struct CurrentLeader {
     /// Not probed.
     pub addr: String,
     /// Only a leader with a higher ballot replaces it.
@@ -85,7 +85,7 @@ impl Purpose {
 }
 
 /// The end of a search.
-pub enum Found {
+pub(crate) enum Found {
     Leader(Box<Connection>),
     /// The current leader answers through a follower, so the connection to it is broken.
     Detour,
@@ -100,7 +100,7 @@ struct AttemptResult {
 }
 
 /// A search for the leader. Dropping it cancels all attempts.
-pub struct Discovery<H: Hooks> {
+pub(crate) struct Discovery<H: Hooks> {
     session: Arc<Session<H>>,
     tries: JoinSet<AttemptResult>,
     candidates: BTreeMap<String, Candidate>,
@@ -112,7 +112,7 @@ pub struct Discovery<H: Hooks> {
 
 impl<H: Hooks> Discovery<H> {
     /// Starts polling all known NameNodes except `current_leader`.
-    pub fn start(session: &Arc<Session<H>>, current_leader: Option<CurrentLeader>) -> Self {
+    pub(crate) fn start(session: &Arc<Session<H>>, current_leader: Option<CurrentLeader>) -> Self {
         let mut discovery = Discovery {
             session: Arc::clone(session),
             tries: JoinSet::new(),
@@ -194,7 +194,7 @@ impl<H: Hooks> Discovery<H> {
     }
 
     /// Waits for a connection to the leader. Safe to cancel. Fails if the session has expired.
-    pub async fn found(&mut self) -> Result<Found, Failure> {
+    pub(crate) async fn found(&mut self) -> Result<Found, Failure> {
         loop {
             match self.tries.join_next().await {
                 Some(Ok(tried)) => {

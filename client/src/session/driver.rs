@@ -59,7 +59,7 @@ impl Drop for Installed<'_> {
 
 impl<H: Hooks> Session<H> {
     /// Starts the session. Waits for its first connection, unless it resumes one from the journal.
-    pub async fn start(
+    pub(crate) async fn start(
         io: Io,
         config: Config,
         observer: bool,
@@ -96,7 +96,11 @@ impl<H: Hooks> Session<H> {
 
     /// Starts a session with the NameNodes of a partition, without waiting for a connection. `like` is a session with
     /// another partition, which has the same defaults.
-    pub fn start_for_partition(like: &Self, partition: &Partition, journal: &Journal) -> Arc<Self> {
+    pub(crate) fn start_for_partition(
+        like: &Self,
+        partition: &Partition,
+        journal: &Journal,
+    ) -> Arc<Self> {
         let config = Config {
             namenodes: partition.namenodes.clone(),
             ..like.config.clone()

@@ -13,7 +13,7 @@ use tokio::io::BufReader;
 
 /// An established connection and the contents of its `Welcome`.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     pub addr: String,
     /// `addr` is a follower, which relays to the leader.
     pub is_relayed: bool,
@@ -28,7 +28,7 @@ pub struct Connection {
 
 /// The outcome of a handshake.
 #[derive(Debug)]
-pub enum Handshake {
+pub(crate) enum Handshake {
     Welcome(Box<Connection>),
     /// With the leader's address, if known.
     NotLeader(Option<String>),
@@ -38,9 +38,9 @@ pub enum Handshake {
 }
 
 /// A connection attempt, which begins when it is first polled.
-pub type Connecting = Boxed<'static, Result<Stream, Handshake>>;
+pub(crate) type Connecting = Boxed<'static, Result<Stream, Handshake>>;
 
-pub fn connect(io: &Io, addr: &str) -> Connecting {
+pub(crate) fn connect(io: &Io, addr: &str) -> Connecting {
     let (io, addr) = (io.clone(), addr.to_owned());
     Box::pin(async move {
         let connecting = io.connect(&addr, role::NAMENODE, limits::CONNECT_DEADLINE);
@@ -55,7 +55,11 @@ pub fn connect(io: &Io, addr: &str) -> Connecting {
 }
 
 /// Connects, then performs the handshake.
-pub async fn handshake(io: &Io, addr: &str, hello: impl FnOnce() -> ToNameNode) -> Handshake {
+pub(crate) async fn handshake(
+    io: &Io,
+    addr: &str,
+    hello: impl FnOnce() -> ToNameNode,
+) -> Handshake {
     match connect(io, addr).await {
         Ok(stream) => greet(io, stream, addr, hello()).await,
         Err(failed) => failed,
@@ -66,7 +70,7 @@ pub async fn handshake(io: &Io, addr: &str, hello: impl FnOnce() -> ToNameNode) 
 ///
 /// A NameNode holds its reply during an election. If the reply takes longer than `patience`, the attempt begins, so
 /// that its TLS handshake does not add to the failover time.
-pub async fn probe(
+pub(crate) async fn probe(
     io: &Io,
     stream: Stream,
     addr: &str,
@@ -89,7 +93,7 @@ pub async fn probe(
 }
 
 /// Performs the handshake on an authenticated stream.
-pub async fn greet(io: &Io, stream: Stream, addr: &str, hello: ToNameNode) -> Handshake {
+pub(crate) async fn greet(io: &Io, stream: Stream, addr: &str, hello: ToNameNode) -> Handshake {
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     let exchange = async {

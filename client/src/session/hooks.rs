@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
 
 /// Replies to read requests with this or a higher ID go to [`Hooks::received`].
-pub const HOOK_REQUESTS: u64 = 1 << 62;
+pub(crate) const HOOK_REQUESTS: u64 = 1 << 62;
 
 /// How a request ended.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Answered(Result<Answer, Failure>),
     SessionLost,
     /// The request cannot be encoded.
@@ -20,7 +20,7 @@ pub enum Outcome {
 }
 
 /// A command that is queued or awaiting its reply.
-pub struct Command<T> {
+pub(crate) struct Command<T> {
     pub caller: Caller,
     pub op: Op,
     /// Paths that must lead to their inodes for the command to run.
@@ -41,7 +41,7 @@ pub struct Command<T> {
 }
 
 impl<T: Default> Command<T> {
-    pub fn new(caller: &Caller, op: Op, epoch: Option<u64>) -> Self {
+    pub(crate) fn new(caller: &Caller, op: Op, epoch: Option<u64>) -> Self {
         Command {
             caller: caller.clone(),
             op,
@@ -57,11 +57,11 @@ impl<T: Default> Command<T> {
     }
 
     /// Whether it stands for an operation in the journal, and so outlasts its session.
-    pub fn is_acknowledged(&self) -> bool {
+    pub(crate) fn is_acknowledged(&self) -> bool {
         self.reply.is_none() && self.mark.operation.is_some()
     }
 
-    pub fn to_record(&self) -> Box<Sent> {
+    pub(crate) fn to_record(&self) -> Box<Sent> {
         Box::new(Sent {
             caller: self.caller.clone(),
             op: self.op.clone(),
@@ -72,7 +72,7 @@ impl<T: Default> Command<T> {
     }
 
     /// Encodes the command. `ack` acknowledges all replies up to that sequence number.
-    pub fn frame(&self, seq: u64, ack: u64) -> Result<Vec<u8>, FrameError> {
+    pub(crate) fn frame(&self, seq: u64, ack: u64) -> Result<Vec<u8>, FrameError> {
         let command = ToNameNode::Command {
             seq,
             ack,
@@ -88,7 +88,7 @@ impl<T: Default> Command<T> {
 }
 
 /// The NameNode's reply to command `seq`, received at `mono_ns`.
-pub struct Reply {
+pub(crate) struct Reply {
     pub result: Result<Answer, Failure>,
     pub seq: u64,
     /// All replies up to this sequence number have arrived.
@@ -98,7 +98,7 @@ pub struct Reply {
 
 /// State of the layer above that must change atomically with the command queue. Every method runs under the session's
 /// lock and must not block.
-pub trait Hooks: Default + Send + 'static {
+pub(crate) trait Hooks: Default + Send + 'static {
     /// Data attached to each command.
     type Tag: Default + Send;
 

@@ -26,7 +26,7 @@ pub(super) enum Phase {
 }
 
 /// A client's session. If it expires, it is reclaimed or replaced, and gets a higher epoch.
-pub struct Session<H: Hooks> {
+pub(crate) struct Session<H: Hooks> {
     pub(super) io: Io,
     pub(super) config: Config,
     pub(super) observer: bool,
@@ -46,14 +46,14 @@ pub struct Session<H: Hooks> {
 }
 
 /// A request whose reply has not been awaited yet.
-pub struct Pending {
+pub(crate) struct Pending {
     subject: Subject,
     answer: oneshot::Receiver<Outcome>,
     pub deadline: Deadline,
 }
 
 /// A read request or query in progress. Dropping it cancels the request.
-pub struct Request<H: Hooks> {
+pub(crate) struct Request<H: Hooks> {
     pub session: Arc<Session<H>>,
     pub req: u64,
     _permit: OwnedSemaphorePermit,
@@ -67,7 +67,7 @@ impl<H: Hooks> Drop for Request<H> {
     }
 }
 
-pub async fn stopped(stop: &mut watch::Receiver<bool>) {
+pub(crate) async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
@@ -91,7 +91,7 @@ impl<H: Hooks> Session<H> {
         }
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State<H>> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State<H>> {
         self.state.lock()
     }
 
@@ -103,12 +103,12 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Marks the end of the session as expected, so that it is not logged as a loss.
-    pub fn closing(&self) {
+    pub(crate) fn closing(&self) {
         self.state().closing = true;
     }
 
     /// Disconnects and fails all waiting calls.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stop.set(true);
         self.state().close();
         self.window.close();
@@ -116,54 +116,54 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Like [`Session::stop`], because the partition has left the tree.
-    pub fn detach(&self) {
+    pub(crate) fn detach(&self) {
         self.detached.store(true, Ordering::Release);
         self.stop();
     }
 
-    pub fn is_detached(&self) -> bool {
+    pub(crate) fn is_detached(&self) -> bool {
         self.detached.load(Ordering::Acquire)
     }
 
     /// The session ID, or 0 if there is no session.
-    pub fn id(&self) -> SessionId {
+    pub(crate) fn id(&self) -> SessionId {
         self.state().session
     }
 
     /// Dates the leases and locks that are acquired now, so that their loss in a later epoch can be detected.
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.state().epoch
     }
 
-    pub fn cluster(&self) -> ClusterId {
+    pub(crate) fn cluster(&self) -> ClusterId {
         self.state().cluster.unwrap_or_default()
     }
 
     /// Whether followers may answer its queries. A client with a session keeps to the leader.
-    pub fn accepts_referrals(&self) -> bool {
+    pub(crate) fn accepts_referrals(&self) -> bool {
         let is_recent = |ns: u64| self.io.mono_ns() - ns < nanos(limits::REFERRAL_PAUSE);
         self.observer
             && !self.config.stale
             && !self.state().streams.declined_ns.is_some_and(is_recent)
     }
 
-    pub fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.state().addresses.connected.is_some()
     }
 
     /// The number of the current connection, if there is one.
-    pub fn connection(&self) -> Option<u64> {
+    pub(crate) fn connection(&self) -> Option<u64> {
         let state = self.state();
         state.addresses.connected.as_ref().map(|_| state.connection)
     }
 
     /// Whether the client was closed, or refused by the cluster.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.window.is_closed() || self.check_refused().is_err()
     }
 
     /// Replaces the configured NameNodes.
-    pub fn set_namenodes(&self, namenodes: &[String]) {
+    pub(crate) fn set_namenodes(&self, namenodes: &[String]) {
         self.state().addresses.configured = namenodes.to_vec();
     }
 
@@ -188,22 +188,26 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Ends the batching delay of all queued commands.
-    pub fn send_now(&self) {
+    pub(crate) fn send_now(&self) {
         self.state().send_now();
         self.work.notify_one();
     }
 
-    pub async fn within<F: Future>(&self, deadline: Deadline, future: F) -> Option<F::Output> {
+    pub(crate) async fn within<F: Future>(
+        &self,
+        deadline: Deadline,
+        future: F,
+    ) -> Option<F::Output> {
         let left = deadline.left(&self.io)?;
         self.io.timeout(left, future).await.ok()
     }
 
-    pub fn timed_out(&self, what: impl ToString, deadline: Deadline) -> Error {
+    pub(crate) fn timed_out(&self, what: impl ToString, deadline: Deadline) -> Error {
         let who = self.state().addresses.describe();
         Error::timed_out(what, deadline.span(), who)
     }
 
-    pub fn closed(&self, what: impl ToString) -> Error {
+    pub(crate) fn closed(&self, what: impl ToString) -> Error {
         let why = match self.is_detached() {
             true => {
                 "its partition is no longer part of the tree; see `boomfs partition list --detached`"
@@ -214,7 +218,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Queues a command without waiting for its reply.
-    pub async fn submit(
+    pub(crate) async fn submit(
         &self,
         caller: &Caller,
         op: Op,
@@ -226,7 +230,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Like [`Session::submit`]. With `may_delay`, the command can wait briefly to form a batch.
-    pub async fn submit_batched(
+    pub(crate) async fn submit_batched(
         &self,
         caller: &Caller,
         op: Op,
@@ -240,7 +244,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Like [`Session::submit_batched`]. `check` can refuse the command at the moment at which it would be queued.
-    pub async fn submit_checked(
+    pub(crate) async fn submit_checked(
         &self,
         command: Command<H::Tag>,
         may_delay: bool,
@@ -291,7 +295,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Runs a command before all that are queued.
-    pub async fn run_first(
+    pub(crate) async fn run_first(
         &self,
         command: Command<H::Tag>,
         deadline: Deadline,
@@ -309,13 +313,13 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Returns the permits of the commands that were removed from the queue, and sends those behind them.
-    pub fn removed(&self) {
+    pub(crate) fn removed(&self) {
         let freed = self.state().take_freed();
         self.window.add_permits(freed);
         self.send_now();
     }
 
-    pub async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
+    pub(crate) async fn answer(&self, pending: Pending) -> Result<Answer, Error> {
         let outcome = self.within(pending.deadline, pending.answer).await;
         self.result(outcome, pending.deadline, || pending.subject)
     }
@@ -338,7 +342,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Sends a read request and awaits its reply.
-    pub async fn ask(
+    pub(crate) async fn ask(
         self: &Arc<Self>,
         caller: &Caller,
         op: &ReadOp,
@@ -352,7 +356,7 @@ impl<H: Hooks> Session<H> {
     }
 
     /// Waits for a permit, then calls `enqueue`, which queues a read request or query and returns its ID.
-    pub async fn start_request(
+    pub(crate) async fn start_request(
         self: &Arc<Self>,
         subject: impl Fn() -> Subject,
         deadline: Deadline,

@@ -5,7 +5,7 @@ use crate::retry::nanos;
 
 /// The action that the leader's silence calls for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Liveness {
+pub(crate) enum Liveness {
     /// Check again after this many nanoseconds.
     Fine(u64),
     /// Send a ping.
@@ -17,7 +17,7 @@ pub enum Liveness {
 }
 
 #[derive(Debug, Default)]
-pub struct Silence {
+pub(crate) struct Silence {
     /// Since when a reply has been pending.
     awaiting_since_ns: Option<u64>,
     /// The start of the last silence in which a ping was sent.
@@ -27,7 +27,7 @@ pub struct Silence {
 
 impl Silence {
     /// `heard_ns` is the time of the last message from the leader.
-    pub fn look(&mut self, awaiting: bool, now_ns: u64, heard_ns: u64) -> Liveness {
+    pub(crate) fn look(&mut self, awaiting: bool, now_ns: u64, heard_ns: u64) -> Liveness {
         if !awaiting {
             *self = Silence::default();
             // A new request triggers an earlier check.
@@ -53,7 +53,7 @@ impl Silence {
     }
 
     /// Returns true once for each ping that must be sent.
-    pub fn take_ping(&mut self) -> bool {
+    pub(crate) fn take_ping(&mut self) -> bool {
         std::mem::take(&mut self.ping_due)
     }
 }

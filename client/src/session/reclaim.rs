@@ -24,7 +24,7 @@ impl<H: Hooks> Drop for Temporary<H> {
 
 impl<H: Hooks> Temporary<H> {
     /// Runs [`Op::ReclaimSession`]. It has no deadline, because the client can do nothing else without a leader.
-    pub async fn reclaim(self, op: Op) -> Result<Reclaimed, Error> {
+    pub(crate) async fn reclaim(self, op: Op) -> Result<Reclaimed, Error> {
         let mut phase = self.0.phase.subscribe();
         let is_refused = |phase: &Phase| matches!(phase, Phase::Refused(_));
         let answer = tokio::select! {

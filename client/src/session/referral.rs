@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// What a follower's query yields.
-pub enum Answer {
+pub(crate) enum Answer {
     Warning(String),
     Page(QueryPage),
     End(Result<(), Failure>),
@@ -20,7 +20,10 @@ pub enum Answer {
 }
 
 /// Starts the query. Dropping the receiver cancels it, and the channel closes early if the session is stopped.
-pub fn start<H: Hooks>(session: Arc<Session<H>>, referral: Referral) -> mpsc::Receiver<Answer> {
+pub(crate) fn start<H: Hooks>(
+    session: Arc<Session<H>>,
+    referral: Referral,
+) -> mpsc::Receiver<Answer> {
     let (out, answers) = mpsc::channel(1);
     boomfs_io::spawn(async move {
         let (addr, mut has_pages) = (referral.addr.clone(), false);

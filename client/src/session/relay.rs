@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 const PIECE: usize = 32 << 10;
 
 /// Like [`handshake`], with the leader of `follower`. The connection has the follower's address.
-pub async fn relayed_handshake(
+pub(crate) async fn relayed_handshake(
     io: &Io,
     follower: &str,
     hello: impl FnOnce() -> ToNameNode,

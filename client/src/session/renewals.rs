@@ -13,7 +13,7 @@ struct Opened {
 }
 
 #[derive(Default)]
-pub struct Renewals {
+pub(crate) struct Renewals {
     /// A renewal is awaiting its reply.
     pub in_flight: bool,
     /// Renew ahead of schedule.
@@ -37,11 +37,11 @@ impl Renewals {
         (self.count, self.inherited) = (generation << u32::BITS, open);
     }
 
-    pub fn release_inherited(&mut self) {
+    pub(crate) fn release_inherited(&mut self) {
         self.inherited = Vec::new();
     }
 
-    pub fn note_renewal(&mut self, mono_ns: u64) {
+    pub(crate) fn note_renewal(&mut self, mono_ns: u64) {
         if !self.in_flight {
             self.sent_ns = Some(mono_ns);
         }
@@ -49,47 +49,47 @@ impl Renewals {
     }
 
     /// Whether a recent confirmed renewal guarantees that the session has not expired.
-    pub fn is_alive(&self, mono_ns: u64) -> bool {
+    pub(crate) fn is_alive(&self, mono_ns: u64) -> bool {
         let age = |at_ns: u64| mono_ns.saturating_sub(at_ns) < nanos(limits::DELEGATION_VALID);
         self.confirmed_ns.is_some_and(age)
     }
 
-    pub fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         self.in_flight = false;
         self.confirmed_ns = self.sent_ns.take().max(self.confirmed_ns);
     }
 
-    pub fn reconnect(&mut self) {
+    pub(crate) fn reconnect(&mut self) {
         (self.in_flight, self.sent_ns) = (false, None);
     }
 
-    pub fn is_open(&self, ino: Ino) -> bool {
+    pub(crate) fn is_open(&self, ino: Ino) -> bool {
         self.opened.contains_key(&ino)
     }
 
     /// Whether the NameNode still considers a closed inode open.
-    pub fn closed_since_renewal(&self, ino: Ino) -> bool {
+    pub(crate) fn closed_since_renewal(&self, ino: Ino) -> bool {
         self.listed.contains(&ino) && !self.opened.contains_key(&ino)
     }
 
-    pub fn note_nlink(&mut self, attr: &Attr) {
+    pub(crate) fn note_nlink(&mut self, attr: &Attr) {
         if let Some(opened) = self.opened.get_mut(&attr.ino) {
             opened.unlinked = attr.nlink == 0;
         }
     }
 
-    pub fn note_open(&mut self, ino: Ino) {
+    pub(crate) fn note_open(&mut self, ino: Ino) {
         self.opened.entry(ino).or_default().count += 1;
     }
 
-    pub fn note_unlinked(&mut self, ino: Ino) {
+    pub(crate) fn note_unlinked(&mut self, ino: Ino) {
         if let Some(opened) = self.opened.get_mut(&ino) {
             opened.unlinked = true;
         }
     }
 
     /// Records a close. Returns true if an early renewal should let the NameNode reclaim the unlinked file.
-    pub fn note_close(&mut self, ino: Ino) -> bool {
+    pub(crate) fn note_close(&mut self, ino: Ino) -> bool {
         let Some(opened) = self.opened.get_mut(&ino) else {
             return false;
         };
@@ -104,13 +104,13 @@ impl Renewals {
     }
 
     /// Whether an extra renewal is affordable. Each one lists every open file.
-    pub fn is_renewal_cheap(&self) -> bool {
+    pub(crate) fn is_renewal_cheap(&self) -> bool {
         self.opened.len() <= limits::CHEAP_RENEWAL
     }
 
     /// Builds a renewal, split into messages of at most `each` inodes. It lists all open inodes, because any of them
     /// may have been unlinked without this client's knowledge.
-    pub fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {
+    pub(crate) fn renewal(&mut self, each: usize) -> Vec<ToNameNode> {
         let mut inodes: Vec<Ino> = self.opened.keys().copied().collect();
         inodes.extend(&self.inherited);
         inodes.sort_unstable();

@@ -43,7 +43,7 @@ pub(super) enum Next {
 
 impl Sender {
     /// With `must_watch`, the first batch names the release and subscribes to the list of NameNodes.
-    pub fn new(writer: WriteHalf, must_watch: bool, heard_ns: Arc<AtomicU64>) -> Sender {
+    pub(crate) fn new(writer: WriteHalf, must_watch: bool, heard_ns: Arc<AtomicU64>) -> Sender {
         let now_ns = heard_ns.load(Ordering::Relaxed);
         Sender {
             output: OutputBuffer::new(writer),
@@ -58,7 +58,7 @@ impl Sender {
     }
 
     /// Whether the connection has not taken all output.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         !self.output.is_empty()
     }
 }
@@ -73,7 +73,7 @@ pub(super) struct Source<'a, H: Hooks> {
 
 impl<H: Hooks> Source<'_, H> {
     /// Sends on the caller's thread. Returns whether the connection's task has nothing to do before its timer expires.
-    pub fn send_without_task(&self, sender: &mut Sender) -> bool {
+    pub(crate) fn send_without_task(&self, sender: &mut Sender) -> bool {
         // A blocked write has registered the task's waker, which must not be replaced.
         if sender.is_blocked() || self.state().requests_in_flight() > limits::UNBATCHED_REQUESTS {
             return false;
@@ -87,7 +87,7 @@ impl<H: Hooks> Source<'_, H> {
     }
 
     /// Writes until nothing is left or the connection blocks, and checks whether the leader responds.
-    pub fn send(&self, sender: &mut Sender, cx: &mut Context<'_>) -> Next {
+    pub(crate) fn send(&self, sender: &mut Sender, cx: &mut Context<'_>) -> Next {
         loop {
             let now_ns = self.io.mono_ns();
             if sender.output.is_empty() {

@@ -31,7 +31,7 @@ struct PendingRead {
 
 /// The action that a received message requires of the driver.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     None,
     /// Renew the session now.
     Renew,
@@ -45,7 +45,7 @@ pub enum Effect {
 }
 
 #[derive(Default)]
-pub struct State<H: Hooks> {
+pub(crate) struct State<H: Hooks> {
     pub hooks: H,
     pub(super) journal: Journal,
     /// The session is from the journal, and no command is sent until the NameNode has confirmed its sequence number.
@@ -96,7 +96,7 @@ pub struct State<H: Hooks> {
 }
 
 /// Appends a message that is known to fit a frame.
-pub fn append_frame(out: &mut Vec<u8>, message: &ToNameNode) {
+pub(crate) fn append_frame(out: &mut Vec<u8>, message: &ToNameNode) {
     match encode_message(message, 0) {
         Ok(frame) => out.extend_from_slice(&frame),
         Err(e) => tracing::error!("cannot encode a message to the NameNode: {e}"),
@@ -104,7 +104,7 @@ pub fn append_frame(out: &mut Vec<u8>, message: &ToNameNode) {
 }
 
 impl<H: Hooks> State<H> {
-    pub fn new(nonce: u64) -> Self {
+    pub(crate) fn new(nonce: u64) -> Self {
         State {
             epoch: 1,
             first_epoch: 1,
@@ -116,7 +116,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Passes a command through the hooks and queues it. Returns the receiver of its outcome.
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         mut command: Command<H::Tag>,
         may_delay: bool,
@@ -130,13 +130,16 @@ impl<H: Hooks> State<H> {
     }
 
     /// Submits a command without a window permit. Only the hooks see its reply.
-    pub fn submit_unawaited(&mut self, command: Command<H::Tag>, mono_ns: u64) {
+    pub(crate) fn submit_unawaited(&mut self, command: Command<H::Tag>, mono_ns: u64) {
         self.overdrawn += 1;
         drop(self.submit(command, false, mono_ns));
     }
 
     /// Queues a command before all others, without a window permit. The hooks see only its reply.
-    pub fn submit_first(&mut self, mut command: Command<H::Tag>) -> oneshot::Receiver<Outcome> {
+    pub(crate) fn submit_first(
+        &mut self,
+        mut command: Command<H::Tag>,
+    ) -> oneshot::Receiver<Outcome> {
         let (reply, outcome) = oneshot::channel();
         command.reply = Some(reply);
         self.overdrawn += 1;
@@ -146,14 +149,17 @@ impl<H: Hooks> State<H> {
     }
 
     /// Takes the first queued command that matches.
-    pub fn remove(&mut self, is_it: impl Fn(&Command<H::Tag>) -> bool) -> Option<Command<H::Tag>> {
+    pub(crate) fn remove(
+        &mut self,
+        is_it: impl Fn(&Command<H::Tag>) -> bool,
+    ) -> Option<Command<H::Tag>> {
         let command = self.queue.remove(self.queue.iter().position(is_it)?);
         self.freed += 1;
         command
     }
 
     /// Queues a command, for which the caller must hold a window permit. With `may_delay` it can wait to form a batch.
-    pub fn enqueue(&mut self, command: Command<H::Tag>, may_delay: bool, mono_ns: u64) {
+    pub(crate) fn enqueue(&mut self, command: Command<H::Tag>, may_delay: bool, mono_ns: u64) {
         if !may_delay {
             self.delayed_since_ns = None;
         } else if self.queue.is_empty() {
@@ -165,7 +171,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Removes the unsent commands for which `refuse` returns an error.
-    pub fn withdraw(
+    pub(crate) fn withdraw(
         &mut self,
         mut refuse: impl FnMut(&mut H, &Command<H::Tag>) -> Option<Failure>,
     ) {
@@ -181,7 +187,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Queues a read request and returns its ID.
-    pub fn ask(
+    pub(crate) fn ask(
         &mut self,
         caller: Caller,
         op: ReadOp,
@@ -198,7 +204,11 @@ impl<H: Hooks> State<H> {
     }
 
     /// Queues a query and returns its ID.
-    pub fn query(&mut self, request: QueryRequest, may_refer: bool) -> Result<u64, FrameError> {
+    pub(crate) fn query(
+        &mut self,
+        request: QueryRequest,
+        may_refer: bool,
+    ) -> Result<u64, FrameError> {
         let req = self.next_req;
         // A request that does not fit a frame must fail here, where the caller is told.
         let opening = ToNameNode::OpenQuery {
@@ -213,12 +223,12 @@ impl<H: Hooks> State<H> {
     }
 
     /// Cancels a read request or query. Returns whether a message must be sent.
-    pub fn forget(&mut self, req: u64) -> bool {
+    pub(crate) fn forget(&mut self, req: u64) -> bool {
         self.reads.remove(&req);
         self.streams.cancel(req)
     }
 
-    pub fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         Traffic {
             questions: self.next_req - 1 - self.periodic_requests,
             commands: self.commands,
@@ -228,7 +238,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// The number of window permits freed since the last call.
-    pub fn take_freed(&mut self) -> usize {
+    pub(crate) fn take_freed(&mut self) -> usize {
         let repaid = self.freed.min(self.overdrawn);
         self.overdrawn -= repaid;
         std::mem::take(&mut self.freed) - repaid
@@ -246,7 +256,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// The remaining batching delay of the queue.
-    pub fn delay_ns(&self, mono_ns: u64) -> u64 {
+    pub(crate) fn delay_ns(&self, mono_ns: u64) -> u64 {
         let until_ns = match self.delayed_since_ns {
             Some(since_ns)
                 if self.queue.len() < limits::BATCH_COMMANDS && self.hooks.may_delay(mono_ns) =>
@@ -259,12 +269,12 @@ impl<H: Hooks> State<H> {
     }
 
     /// Ends the batching delay.
-    pub fn send_now(&mut self) {
+    pub(crate) fn send_now(&mut self) {
         self.delayed_since_ns = None;
     }
 
     /// Appends pending messages until none remain or `out` reaches `limit` bytes.
-    pub fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
+    pub(crate) fn fill(&mut self, out: &mut Vec<u8>, limit: usize, mono_ns: u64) {
         let kept = match self.delay_ns(mono_ns) {
             0 if self.delayed_since_ns.is_some() && self.hooks.may_delay(mono_ns) => {
                 self.hooks.amendable_tail(&self.queue)
@@ -345,12 +355,12 @@ impl<H: Hooks> State<H> {
     }
 
     /// The number of commands and read requests that are queued or unanswered.
-    pub fn requests_in_flight(&self) -> usize {
+    pub(crate) fn requests_in_flight(&self) -> usize {
         self.queue.len() + self.sent.len() + self.reads.len()
     }
 
     /// Whether any reply is pending.
-    pub fn awaits_reply(&self) -> bool {
+    pub(crate) fn awaits_reply(&self) -> bool {
         self.renewals.in_flight
             || !self.sent.is_empty()
             || !self.reads.is_empty()
@@ -359,7 +369,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Starts a new connection, on which all unanswered requests are resent.
-    pub fn welcome(&mut self, session: SessionId) {
+    pub(crate) fn welcome(&mut self, session: SessionId) {
         self.connection += 1;
         self.renewals.reconnect();
         if session != self.session {
@@ -383,7 +393,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Fails the sent commands of an expired session. Unsent commands and acknowledged operations move to the next session.
-    pub fn lose_session(&mut self, nonce: u64) {
+    pub(crate) fn lose_session(&mut self, nonce: u64) {
         let outstanding = self.next_seq - 1 - self.acked;
         self.freed += usize::try_from(outstanding).unwrap_or(usize::MAX);
         let is_incomplete = std::mem::take(&mut self.is_unconfirmed);
@@ -414,7 +424,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Whether an epoch belongs to the current session.
-    pub fn is_current(&self, epoch: u64) -> bool {
+    pub(crate) fn is_current(&self, epoch: u64) -> bool {
         epoch >= self.first_epoch
     }
 
@@ -469,7 +479,7 @@ impl<H: Hooks> State<H> {
     }
 
     /// Drops all requests, which fails their callers.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.queue.clear();
         self.sent.clear();
         self.reads.clear();
@@ -477,7 +487,7 @@ impl<H: Hooks> State<H> {
         self.hooks.closed();
     }
 
-    pub fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
+    pub(crate) fn receive(&mut self, message: FromNameNode, mono_ns: u64) -> Effect {
         match message {
             FromNameNode::Answered { seq, result } => return self.answered(seq, result, mono_ns),
             FromNameNode::ReadAnswered {
@@ -581,7 +591,7 @@ impl<H: Hooks> State<H> {
             return;
         }
         let answer = result.as_ref().ok().map(|answer| match answer {
-            Answer::Attr(attr) | Answer::Made(attr, _) | Answer::Unlent(attr) => {
+            Answer::Attr(attr) | Answer::Made(attr, _) | Answer::Undelegated(attr) => {
                 Answer::Attr(attr.clone())
             }
             _ => Answer::Done,

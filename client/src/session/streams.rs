@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// A query that a follower should answer once it has applied a log slot.
-pub struct Referral {
+pub(crate) struct Referral {
     pub addr: String,
     pub slot: u64,
     pub request: QueryRequest,
@@ -52,7 +52,7 @@ impl Stream {
 }
 
 /// What the reader of a query gets next.
-pub enum Next {
+pub(crate) enum Next {
     Warnings(Vec<String>),
     Page(QueryPage),
     Referred(Referral),
@@ -62,7 +62,7 @@ pub enum Next {
 
 /// The open queries, by request number.
 #[derive(Default)]
-pub struct Streams {
+pub(crate) struct Streams {
     open: BTreeMap<u64, Stream>,
     outgoing: VecDeque<(u64, ToNameNode)>,
     /// When a follower last failed to answer, on the monotonic clock.
@@ -70,7 +70,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    pub fn open(&mut self, req: u64, request: QueryRequest, may_refer: bool) {
+    pub(crate) fn open(&mut self, req: u64, request: QueryRequest, may_refer: bool) {
         let stream = Stream {
             request,
             may_refer,
@@ -87,7 +87,7 @@ impl Streams {
     }
 
     /// Forgets a query. Returns whether the NameNode must be told.
-    pub fn cancel(&mut self, req: u64) -> bool {
+    pub(crate) fn cancel(&mut self, req: u64) -> bool {
         let running = self
             .open
             .remove(&req)
@@ -99,19 +99,19 @@ impl Streams {
         running
     }
 
-    pub fn next_message(&mut self) -> Option<ToNameNode> {
+    pub(crate) fn next_message(&mut self) -> Option<ToNameNode> {
         Some(self.outgoing.pop_front()?.1)
     }
 
     /// Whether a reader depends on the NameNode. Quiet subscriptions count, or they would not notice a frozen leader.
-    pub fn are_waiting(&self) -> bool {
+    pub(crate) fn are_waiting(&self) -> bool {
         self.open
             .values()
             .any(|stream| stream.end.is_none() && stream.pages.is_empty())
     }
 
     /// Records a page, or only that the query is still running.
-    pub fn receive(&mut self, req: u64, page: Option<QueryPage>) {
+    pub(crate) fn receive(&mut self, req: u64, page: Option<QueryPage>) {
         if let Some(stream) = self.open.get_mut(&req) {
             let complete = page.as_ref().is_some_and(|page| page.up_to_date);
             stream.pages.extend(page);
@@ -122,19 +122,19 @@ impl Streams {
         }
     }
 
-    pub fn warn(&mut self, req: u64, warning: Option<String>) {
+    pub(crate) fn warn(&mut self, req: u64, warning: Option<String>) {
         if let Some(stream) = self.open.get_mut(&req) {
             stream.warnings.extend(warning);
         }
     }
 
-    pub fn finish(&mut self, req: u64, failure: Option<Failure>) {
+    pub(crate) fn finish(&mut self, req: u64, failure: Option<Failure>) {
         if let Some(stream) = self.open.get_mut(&req) {
             stream.finish(failure.map_or(Ok(()), Err));
         }
     }
 
-    pub fn refer(&mut self, req: u64, addr: String, slot: u64) {
+    pub(crate) fn refer(&mut self, req: u64, addr: String, slot: u64) {
         if let Some(stream) = self
             .open
             .get_mut(&req)
@@ -151,14 +151,14 @@ impl Streams {
     }
 
     /// Records the outcome of a referred query.
-    pub fn conclude(&mut self, req: u64, end: Result<(), Failure>) {
+    pub(crate) fn conclude(&mut self, req: u64, end: Result<(), Failure>) {
         if let Some(stream) = self.open.get_mut(&req) {
             stream.end = Some(end);
         }
     }
 
     /// Sends a referred query to the leader again.
-    pub fn take_back(&mut self, req: u64, now_ns: u64) {
+    pub(crate) fn take_back(&mut self, req: u64, now_ns: u64) {
         self.declined_ns = Some(now_ns);
         if let Some(stream) = self.open.get_mut(&req) {
             (stream.may_refer, stream.end) = (false, None);
@@ -167,7 +167,7 @@ impl Streams {
     }
 
     /// `None` if the client is closed.
-    pub fn read(&mut self, req: u64) -> Option<Next> {
+    pub(crate) fn read(&mut self, req: u64) -> Option<Next> {
         let stream = self.open.get_mut(&req)?;
         if !stream.warnings.is_empty() {
             return Some(Next::Warnings(std::mem::take(&mut stream.warnings)));
@@ -190,7 +190,7 @@ impl Streams {
     }
 
     /// Reopens the queries on a new connection. A partly read result cannot continue, because its snapshot is gone.
-    pub fn reconnect(&mut self) {
+    pub(crate) fn reconnect(&mut self) {
         self.outgoing.clear();
         for (req, stream) in self.open.iter_mut().filter(|(_, s)| s.end.is_none()) {
             if !stream.request.mode.is_subscription() {
@@ -211,13 +211,13 @@ impl Streams {
     }
 
     /// Fails every running query.
-    pub fn refuse(&mut self, failure: &Failure) {
+    pub(crate) fn refuse(&mut self, failure: &Failure) {
         for stream in self.open.values_mut() {
             stream.finish(Err(failure.clone()));
         }
     }
 
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         for stream in std::mem::take(&mut self.open).values() {
             stream.activity.notify_one();
         }

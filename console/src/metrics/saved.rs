@@ -26,7 +26,7 @@ pub(crate) struct SavedQueries {
 }
 
 impl SavedQueries {
-    pub fn open(directory: PathBuf) -> Result<SavedQueries, Error> {
+    pub(crate) fn open(directory: PathBuf) -> Result<SavedQueries, Error> {
         let unreadable = |cause| Error::file(&directory, "a directory of queries", cause);
         Ok(SavedQueries {
             files: list(&directory).map_err(unreadable)?,
@@ -35,7 +35,7 @@ impl SavedQueries {
         })
     }
 
-    pub fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> Source {
         let latest = self.latest.clone();
         Box::new(move |snapshot| {
             let latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -43,7 +43,7 @@ impl SavedQueries {
         })
     }
 
-    pub async fn run(mut self, cluster: Cluster, interval: Duration) {
+    pub(crate) async fn run(mut self, cluster: Cluster, interval: Duration) {
         let mut logged = BTreeSet::new();
         loop {
             let (mut snapshot, mut failures) = (Snapshot::default(), BTreeSet::new());

@@ -20,7 +20,7 @@ pub(crate) struct IdlePool(Mutex<VecDeque<(u64, Downstream)>>);
 
 impl IdlePool {
     /// Takes a pooled connection. The peer may have closed it.
-    pub fn take(&self, io: &Io, node: &NodeAddr) -> Option<Downstream> {
+    pub(crate) fn take(&self, io: &Io, node: &NodeAddr) -> Option<Downstream> {
         let mut waiting = lock(&self.0);
         drop_old(io, &mut waiting);
         // The most recently used connection is the most likely to be alive.
@@ -29,7 +29,7 @@ impl IdlePool {
     }
 
     /// Returns a connection to the pool. It must have no unread replies.
-    pub fn keep(&self, io: &Io, downstream: Downstream) {
+    pub(crate) fn keep(&self, io: &Io, downstream: Downstream) {
         let mut waiting = lock(&self.0);
         drop_old(io, &mut waiting);
         let share = io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH;

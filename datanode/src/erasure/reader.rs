@@ -53,7 +53,7 @@ async fn nearest_first(context: &Context, parts: &[LocatedBlock]) -> Vec<usize> 
 
 impl StripeReader {
     /// The stripe of a block of which this DataNode has a part. ENOENT if there is none.
-    pub async fn locate(
+    pub(crate) async fn locate(
         context: &Arc<Context>,
         block: BlockId,
         generation: Generation,
@@ -126,12 +126,12 @@ impl StripeReader {
         &self.open.label
     }
 
-    pub fn stripe(&self) -> Stripe {
+    pub(crate) fn stripe(&self) -> Stripe {
         self.label().stripe
     }
 
     /// The DataNodes of each data part.
-    pub fn holders(&self) -> Vec<Vec<NodeId>> {
+    pub(crate) fn holders(&self) -> Vec<Vec<NodeId>> {
         let data = self
             .open
             .parts
@@ -142,7 +142,7 @@ impl StripeReader {
     }
 
     /// Whether this DataNode has the part with this byte of the block.
-    pub fn is_local(&self, offset: u64) -> bool {
+    pub(crate) fn is_local(&self, offset: u64) -> bool {
         let part = self
             .open
             .parts
@@ -301,7 +301,7 @@ impl StripeReader {
     }
 
     /// The offset of the block's next data or hole. A part whose holders do not answer counts as data.
-    pub async fn seek(&self, what: Seek, offset: u64) -> u64 {
+    pub(crate) async fn seek(&self, what: Seek, offset: u64) -> u64 {
         let (stripe, mut at) = (self.stripe(), offset);
         let cluster = self.context.store.identity().await.cluster;
         while at < stripe.length
@@ -332,7 +332,7 @@ impl StripeReader {
     }
 
     /// Whole chunks that cover a range of the block. `avoid_holder`: the client has given up on the holder of the first.
-    pub async fn chunks(&self, offset: u64, length: u64, avoid_holder: bool) -> Res<Chunks> {
+    pub(crate) async fn chunks(&self, offset: u64, length: u64, avoid_holder: bool) -> Res<Chunks> {
         let (stripe, start) = (self.stripe(), offset - offset % CHUNK as u64);
         let end = offset.saturating_add(length).min(stripe.length);
         let end = if offset < end {

@@ -47,7 +47,7 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    pub fn new(context: Arc<Context>) -> Copier {
+    pub(crate) fn new(context: Arc<Context>) -> Copier {
         Copier {
             context,
             running: Semaphore::new(PARALLEL),
@@ -58,7 +58,7 @@ impl Copier {
     }
 
     /// Starts a copy in the background, unless the same copy is already pending.
-    pub fn start(self: &Arc<Self>, job: Job) {
+    pub(crate) fn start(self: &Arc<Self>, job: Job) {
         let target = job.target.node;
         {
             let mut known = lock(&self.known);
@@ -79,7 +79,7 @@ impl Copier {
     }
 
     /// The pending copies that are due for a report, which keeps the NameNode from ordering others in their place.
-    pub fn take_unreported(&self) -> Vec<(BlockId, NodeId)> {
+    pub(crate) fn take_unreported(&self) -> Vec<(BlockId, NodeId)> {
         let (mut due, now_ns) = (Vec::new(), self.context.io.mono_ns());
         // Copies that only wait for a target that does not answer should be ordered elsewhere.
         if now_ns.saturating_sub(self.progress_ns.load(Ordering::Relaxed)) >= 3 * REPORT_NS {

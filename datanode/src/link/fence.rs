@@ -37,7 +37,7 @@ fn replaced() -> LinkEnd {
 }
 
 impl Fence {
-    pub fn new(partition: u32) -> Fence {
+    pub(crate) fn new(partition: u32) -> Fence {
         Fence {
             partition,
             state: Mutex::default(),
@@ -45,7 +45,7 @@ impl Fence {
     }
 
     /// Checks a new connection before the handshake.
-    pub fn connect(&self, context: &Context, peer: &PeerAuth) -> Result<(), LinkEnd> {
+    pub(crate) fn connect(&self, context: &Context, peer: &PeerAuth) -> Result<(), LinkEnd> {
         let mut state = lock(&self.state);
         (state.peer, state.ballot, state.asked) = (Some(peer.clone()), 0, false);
         let is_avoided = |(avoided, until_ns): &(PeerAuth, u64)| {
@@ -60,7 +60,7 @@ impl Fence {
     }
 
     /// Checks the ballot in the reply to the handshake.
-    pub async fn welcome(&self, context: &Context, ballot: u64) -> Result<(), LinkEnd> {
+    pub(crate) async fn welcome(&self, context: &Context, ballot: u64) -> Result<(), LinkEnd> {
         lock(&self.state).ballot = ballot;
         self.check(context).await.inspect_err(|_| {
             let until_ns = context.io.mono_ns().saturating_add(AVOID_NS);
@@ -70,7 +70,7 @@ impl Fence {
     }
 
     /// Notes a message from the NameNode.
-    pub fn receive(&self, message: &FromNameNode) {
+    pub(crate) fn receive(&self, message: &FromNameNode) {
         match message {
             FromNameNode::Leads { ballot } => lock(&self.state).ballot = *ballot,
             FromNameNode::Revoked { numbers } if numbers.is_empty() => {
@@ -81,7 +81,7 @@ impl Fence {
     }
 
     /// Fails if the NameNode has been replaced.
-    pub async fn check(&self, context: &Context) -> Result<(), LinkEnd> {
+    pub(crate) async fn check(&self, context: &Context) -> Result<(), LinkEnd> {
         let epoch = context.store.ballot(self.partition).await >> EPOCH_SHIFT;
         let state = lock(&self.state);
         let is_earlier = state.ballot != 0 && state.ballot >> EPOCH_SHIFT < epoch;
@@ -93,7 +93,7 @@ impl Fence {
     }
 
     /// The stored revocations, if the NameNode has asked for them.
-    pub fn reply(&self, context: &Context) -> Option<ToNameNode> {
+    pub(crate) fn reply(&self, context: &Context) -> Option<ToNameNode> {
         std::mem::take(&mut lock(&self.state).asked).then(|| ToNameNode::Revoked {
             numbers: context.authorizer.revoked().get().iter().copied().collect(),
         })

@@ -38,7 +38,7 @@ pub(super) struct Budgets {
 }
 
 impl Budgets {
-    pub fn new() -> Budgets {
+    pub(crate) fn new() -> Budgets {
         Budgets {
             known: Arc::default(),
             read_ahead: Arc::new(Semaphore::new(READ_AHEAD)),
@@ -46,7 +46,7 @@ impl Budgets {
     }
 
     /// The budget for a new connection. Each plaintext connection has its own, so a stalled peer cannot block others.
-    pub fn of(&self, certificate: Option<u64>) -> Arc<Semaphore> {
+    pub(crate) fn of(&self, certificate: Option<u64>) -> Arc<Semaphore> {
         let Some(certificate) = certificate else {
             return Arc::new(Semaphore::new(MAX_MESSAGE));
         };
@@ -80,7 +80,7 @@ pub(super) struct Intake {
 
 impl Intake {
     /// Runs until the stream ends or fails, or a message takes too long.
-    pub async fn run(self, mut reader: impl AsyncRead + Unpin) {
+    pub(crate) async fn run(self, mut reader: impl AsyncRead + Unpin) {
         if let Err(e) = self.read_all(&mut reader).await {
             let _ = self.requests.send(Err(e)).await;
         }

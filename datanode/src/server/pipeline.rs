@@ -127,7 +127,7 @@ struct DownstreamMembers {
 
 impl Pipeline {
     /// Opens the pipeline locally and downstream, concurrently. `before`: the pipeline that was open on the connection.
-    pub async fn open(
+    pub(crate) async fn open(
         context: &Arc<Context>,
         open: ToDataNode,
         before: Option<Pipeline>,
@@ -353,7 +353,7 @@ impl Pipeline {
     }
 
     /// Makes each member copy a range from its own replica of another block.
-    pub async fn copy(&mut self, copy: ToDataNode) -> Res<FromDataNode> {
+    pub(crate) async fn copy(&mut self, copy: ToDataNode) -> Res<FromDataNode> {
         let ToDataNode::Copy {
             from,
             generation,
@@ -415,7 +415,7 @@ impl Pipeline {
     }
 
     /// Makes each member share its own replica of another block.
-    pub async fn clone_block(&mut self, clone: ToDataNode) -> Res<FromDataNode> {
+    pub(crate) async fn clone_block(&mut self, clone: ToDataNode) -> Res<FromDataNode> {
         let ToDataNode::Clone {
             from,
             generation,
@@ -459,7 +459,7 @@ impl Pipeline {
     }
 
     /// Finalizes the replica and reports it to the leader before replying.
-    pub async fn close(mut self) -> Res<FromDataNode> {
+    pub(crate) async fn close(mut self) -> Res<FromDataNode> {
         let context = self.context.clone();
         let (writer, copy) = (self.writer.clone(), self.copy);
         let here = detached(async move {
@@ -487,7 +487,7 @@ impl Pipeline {
     }
 
     /// Handles a disconnect without a close: keeps a client's replica, but discards an incomplete copy.
-    pub async fn abandon(self) {
+    pub(crate) async fn abandon(self) {
         let (context, writer, copy) = (self.context.clone(), self.writer.clone(), self.copy);
         let ended = detached(async move {
             if copy {

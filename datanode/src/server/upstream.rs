@@ -23,7 +23,7 @@ pub(super) struct Requests {
 
 impl Requests {
     /// The next request; `None` on disconnect, after `idle`, or if the peer's certificate or `holder` is revoked.
-    pub async fn next(
+    pub(crate) async fn next(
         &mut self,
         idle: Duration,
         holder: Option<u64>,
@@ -50,7 +50,11 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    pub async fn send(&mut self, answer: &FromDataNode, body: &[u8]) -> Result<(), FrameError> {
+    pub(crate) async fn send(
+        &mut self,
+        answer: &FromDataNode,
+        body: &[u8],
+    ) -> Result<(), FrameError> {
         let is_data = !body.is_empty() && *answer != FromDataNode::Probed;
         let _transfer = is_data.then(|| self.context.network.transfer());
         let meter = self.writer.meter();
@@ -64,7 +68,7 @@ impl Replies {
 
     /// Does the work of a request, and meanwhile tells the peer that its data is moving. The peer cannot see beyond its
     /// own socket. Fails if the body does not arrive.
-    pub async fn during<T>(
+    pub(crate) async fn during<T>(
         &mut self,
         body: &Body,
         work: impl Future<Output = T>,

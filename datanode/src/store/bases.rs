@@ -33,7 +33,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn base(&self) -> BaseId {
+    pub(crate) fn base(&self) -> BaseId {
         (self.name.source, self.inode)
     }
 }
@@ -46,11 +46,11 @@ pub(super) struct Extents {
 }
 
 impl Extents {
-    pub fn has(&self, chunk: u32) -> bool {
+    pub(crate) fn has(&self, chunk: u32) -> bool {
         chunk < chunks_of(self.length) && !self.holes.contains(chunk)
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.holes.footprint(self.length)
     }
 }
@@ -76,24 +76,24 @@ pub(super) struct Bases {
 }
 
 impl Bases {
-    pub fn get(&self, id: BaseId) -> Option<&Base> {
+    pub(crate) fn get(&self, id: BaseId) -> Option<&Base> {
         self.bases.get(&id)
     }
 
     /// The bases of a replica, the highest level first.
-    pub fn of(&self, block: BlockId) -> Vec<(Link, Arc<Extents>)> {
+    pub(crate) fn of(&self, block: BlockId) -> Vec<(Link, Arc<Extents>)> {
         let links = self.links.get(&block).into_iter().flatten().rev();
         links
             .filter_map(|link| Some((*link, self.get(link.base())?.extents.clone())))
             .collect()
     }
 
-    pub fn is_overlay(&self, block: BlockId) -> bool {
+    pub(crate) fn is_overlay(&self, block: BlockId) -> bool {
         self.links.contains_key(&block)
     }
 
     /// Whether a present or former file of the block is a base.
-    pub fn is_source(&self, block: BlockId) -> bool {
+    pub(crate) fn is_source(&self, block: BlockId) -> bool {
         self.bases
             .range((block, 0)..=(block, u64::MAX))
             .next()
@@ -101,17 +101,17 @@ impl Bases {
     }
 
     /// The base that is a replica's present file.
-    pub fn owned_by(&self, block: BlockId) -> Option<BaseId> {
+    pub(crate) fn owned_by(&self, block: BlockId) -> Option<BaseId> {
         let mut all = self.bases.range((block, 0)..=(block, u64::MAX));
         all.find(|(_, base)| base.is_owned).map(|(id, _)| *id)
     }
 
-    pub fn shares_files(&self, block: BlockId) -> bool {
+    pub(crate) fn shares_files(&self, block: BlockId) -> bool {
         self.is_overlay(block) || self.owned_by(block).is_some()
     }
 
     /// Adds a link. A base that is new counts as owned.
-    pub fn add(&mut self, block: BlockId, link: Link, extents: Arc<Extents>) {
+    pub(crate) fn add(&mut self, block: BlockId, link: Link, extents: Arc<Extents>) {
         let base = self.bases.entry(link.base()).or_insert(Base {
             extents,
             users: BTreeSet::new(),
@@ -123,7 +123,7 @@ impl Bases {
     }
 
     /// Removes a link. Returns the bytes that are no longer charged.
-    pub fn remove(&mut self, block: BlockId, link: Link) -> u64 {
+    pub(crate) fn remove(&mut self, block: BlockId, link: Link) -> u64 {
         if self
             .links
             .get_mut(&block)
@@ -148,7 +148,7 @@ impl Bases {
     }
 
     /// Notes that a base is no longer the file of its replica. Returns the bytes that it is charged from now on.
-    pub fn disown(&mut self, id: BaseId) -> u64 {
+    pub(crate) fn disown(&mut self, id: BaseId) -> u64 {
         self.bases
             .get_mut(&id)
             .filter(|base| base.is_owned)
@@ -159,7 +159,7 @@ impl Bases {
     }
 
     /// Notes that the unused chunks of a base were freed. Returns its charge before and after.
-    pub fn shrink(&mut self, id: BaseId, extents: Extents) -> (u64, u64) {
+    pub(crate) fn shrink(&mut self, id: BaseId, extents: Extents) -> (u64, u64) {
         self.bases.get_mut(&id).map_or((0, 0), |base| {
             let before = std::mem::replace(&mut base.extents, Arc::new(extents));
             base.kept_until_ns = None;
@@ -168,37 +168,37 @@ impl Bases {
     }
 
     /// An earlier time stays, so that frequent deletions cannot keep the space for good.
-    pub fn keep_until(&mut self, id: BaseId, until_ns: u64) {
+    pub(crate) fn keep_until(&mut self, id: BaseId, until_ns: u64) {
         if let Some(base) = self.bases.get_mut(&id).filter(|base| !base.is_owned) {
             base.kept_until_ns.get_or_insert(until_ns);
         }
     }
 
-    pub fn review_by(&mut self, id: BaseId, due_ns: u64) {
+    pub(crate) fn review_by(&mut self, id: BaseId, due_ns: u64) {
         let due = self.reviews.entry(id).or_insert(due_ns);
         *due = due_ns.min(*due);
     }
 
     /// Schedules a review of the bases of a replica that has changed.
-    pub fn review_bases_of(&mut self, block: BlockId, due_ns: u64) {
+    pub(crate) fn review_bases_of(&mut self, block: BlockId, due_ns: u64) {
         for (link, _) in self.of(block) {
             self.review_by(link.base(), due_ns);
         }
     }
 
-    pub fn due(&self, now_ns: u64) -> Vec<BaseId> {
+    pub(crate) fn due(&self, now_ns: u64) -> Vec<BaseId> {
         let due = self.reviews.iter().filter(|(_, due_ns)| **due_ns <= now_ns);
         due.map(|(id, _)| *id).collect()
     }
 
-    pub fn start_review(&mut self, id: BaseId) -> Option<Base> {
+    pub(crate) fn start_review(&mut self, id: BaseId) -> Option<Base> {
         self.reviews.remove(&id);
         self.get(id).cloned()
     }
 
     /// The bytes of the bases that no replica is charged for.
     #[cfg(test)]
-    pub fn charged(&self) -> u64 {
+    pub(crate) fn charged(&self) -> u64 {
         self.bases
             .values()
             .filter(|base| !base.is_owned)

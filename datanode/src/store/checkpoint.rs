@@ -44,7 +44,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// `old` lists the journals that recovery kept.
-    pub fn new(old: Option<OldJournals>) -> Progress {
+    pub(crate) fn new(old: Option<OldJournals>) -> Progress {
         Progress {
             old,
             ..Progress::default()
@@ -52,7 +52,7 @@ impl Progress {
     }
 
     /// Whether a checkpoint is due, given the journal's current size.
-    pub fn is_due(&mut self, bytes: u64, now: u64) -> bool {
+    pub(crate) fn is_due(&mut self, bytes: u64, now: u64) -> bool {
         if self.grown.0 != bytes {
             self.grown = (bytes, now);
         }

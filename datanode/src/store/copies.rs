@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 impl Store {
     /// Opens an incoming copy, which stays invisible until [`Store::finish_copy`].
-    pub async fn open_copy(
+    pub(crate) async fn open_copy(
         &self,
         block: BlockId,
         generation: Generation,
@@ -56,7 +56,7 @@ impl Store {
     }
 
     /// Discards an incomplete copy.
-    pub async fn drop_copy(&self, copy: &Replica) {
+    pub(crate) async fn drop_copy(&self, copy: &Replica) {
         if let Some(path) = copy.copy_path()
             && copy.retire().await.is_some()
         {
@@ -65,13 +65,13 @@ impl Store {
     }
 
     /// Syncs a complete copy and installs it as the block's replica.
-    pub async fn finish_copy(&self, copy: &Replica) -> Res<Arc<Replica>> {
+    pub(crate) async fn finish_copy(&self, copy: &Replica) -> Res<Arc<Replica>> {
         self.finish_damaged_copy(copy, &[]).await
     }
 
     /// Like [`Store::finish_copy`]. The `damaged` chunks get these checksums, which they do not match, so the replica is
     /// bad.
-    pub async fn finish_damaged_copy(
+    pub(crate) async fn finish_damaged_copy(
         &self,
         copy: &Replica,
         damaged: &[(u32, u32)],

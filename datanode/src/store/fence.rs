@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 impl Store {
     /// Ends a replica's pipeline as a new writer would.
-    pub async fn fence(
+    pub(crate) async fn fence(
         &self,
         block: BlockId,
         generation: Generation,
@@ -20,7 +20,7 @@ impl Store {
     }
 
     /// Like [`Store::fence`] if the replica has the expected checksum. Otherwise reports the one that it has.
-    pub async fn fence_if_equal(&self, order: ConditionalFence) -> Res<()> {
+    pub(crate) async fn fence_if_equal(&self, order: ConditionalFence) -> Res<()> {
         let (block, generation) = (order.block, order.generation);
         let checksum = |replica: Arc<Replica>| async move {
             replica.checksum(order.committed, order.length).await
@@ -37,7 +37,7 @@ impl Store {
     }
 
     /// Like [`Store::fence_if_equal`], with a hash of the data.
-    pub async fn fence_if_hash_equal(&self, order: ConditionalFence<u64>) -> Res<()> {
+    pub(crate) async fn fence_if_hash_equal(&self, order: ConditionalFence<u64>) -> Res<()> {
         let hash = |replica: Arc<Replica>| async move {
             replica.hash(order.committed, order.length).await
         };
@@ -59,7 +59,7 @@ impl Store {
     }
 
     /// Reports the hash of a replica. It is synced first, because the leader may delete those that differ from it.
-    pub async fn report_hash(&self, replica: ReplicaInfo) -> Res<()> {
+    pub(crate) async fn report_hash(&self, replica: ReplicaInfo) -> Res<()> {
         let _one_at_a_time = self.hashing.lock().await;
         let stored = self.get(replica.block)?;
         stored.sync().await?;

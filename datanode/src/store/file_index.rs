@@ -51,7 +51,7 @@ pub(crate) struct FileIndex {
 
 impl FileIndex {
     /// Reads the index. A damaged one counts as empty, because the damaged part may supersede any entry.
-    pub async fn load(io: &Io, names: &Paths) -> FileIndex {
+    pub(crate) async fn load(io: &Io, names: &Paths) -> FileIndex {
         let path = names.file_index();
         if !io.exists(&path).await {
             return FileIndex::default();
@@ -67,7 +67,7 @@ impl FileIndex {
     }
 
     /// The header of a block's file, if the file has the length that goes with it.
-    pub fn header(&self, block: BlockId, file_length: u64) -> Option<Header> {
+    pub(crate) fn header(&self, block: BlockId, file_length: u64) -> Option<Header> {
         let entry = self.entries.get(&block)?;
         let (layout, synced) = (Layout::new(entry.block_size.into())?, entry.length.into());
         (layout.data_at() + synced == file_length).then_some(Header {
@@ -81,13 +81,13 @@ impl FileIndex {
     }
 
     /// The blocks with an entry.
-    pub fn blocks(&self) -> impl Iterator<Item = BlockId> {
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = BlockId> {
         self.entries.keys().copied()
     }
 
     /// Records the headers of blocks durably. `None` means that a block's file must be opened. If the index cannot be
     /// written, it is removed.
-    pub async fn update(
+    pub(crate) async fn update(
         &mut self,
         io: &Io,
         names: &Paths,

@@ -24,14 +24,14 @@ const PARALLEL_CHECKPOINTS: usize = 8;
 
 impl Store {
     /// Makes all bad replicas due.
-    pub fn recheck_soon(&self) {
+    pub(crate) fn recheck_soon(&self) {
         lock(&self.shared.rechecks)
             .values_mut()
             .for_each(|recheck| *recheck = Recheck::default());
     }
 
     /// Tries to reinstate the bad replicas that are due. Starts none after a second, so that a shutdown need not wait.
-    pub async fn recheck(&self) {
+    pub(crate) async fn recheck(&self) {
         const ROUND_NS: u64 = 1_000_000_000;
         let (io, rechecks) = (&self.shared.io, &self.shared.rechecks);
         let started_ns = io.mono_ns();
@@ -62,7 +62,7 @@ impl Store {
     }
 
     /// Runs every second. Checkpoints run in the background, so that they do not delay flushes.
-    pub async fn tick(self: &Arc<Store>) {
+    pub(crate) async fn tick(self: &Arc<Store>) {
         self.shared.disk_space.refresh().await;
         let now = self.shared.io.mono_ns();
         self.flush_since(now.saturating_sub(ns(MAX_UNSYNCED))).await;
@@ -95,7 +95,7 @@ impl Store {
     }
 
     /// Flushes replicas that became dirty by `before` (monotonic ns).
-    pub async fn flush_since(&self, before: u64) {
+    pub(crate) async fn flush_since(&self, before: u64) {
         let blocks: Vec<BlockId> = lock(&self.shared.dirty).iter().copied().collect();
         let mut running = JoinSet::new();
         let mut failure = None;
@@ -132,7 +132,7 @@ impl Store {
     }
 
     /// Syncs all that has been written so far. Returns the failures.
-    pub async fn sync_all(&self) -> Vec<(BlockId, Failure)> {
+    pub(crate) async fn sync_all(&self) -> Vec<(BlockId, Failure)> {
         let blocks: Vec<BlockId> = lock(&self.shared.dirty).iter().copied().collect();
         let info = |block| self.loaded(block)?.info();
         self.sync(&Vec::from_iter(blocks.into_iter().filter_map(info)))
@@ -140,7 +140,7 @@ impl Store {
     }
 
     /// Syncs replicas, which must have at least the given generation and length. Returns the failures.
-    pub async fn sync(&self, wanted: &[ReplicaInfo]) -> Vec<(BlockId, Failure)> {
+    pub(crate) async fn sync(&self, wanted: &[ReplicaInfo]) -> Vec<(BlockId, Failure)> {
         let mut failed = Vec::new();
         let mut running = JoinSet::new();
         let mut note = |done: Result<(BlockId, Res<()>), tokio::task::JoinError>| match done {
@@ -177,7 +177,7 @@ impl Store {
     }
 
     /// Applies the journal to the segments and replica files, syncs them, and removes the journal.
-    pub async fn checkpoint(&self) -> Res<()> {
+    pub(crate) async fn checkpoint(&self) -> Res<()> {
         let mut pending = self.flushing.lock().await;
         pending.unfinished = true;
         if pending.old.is_none() {
@@ -281,7 +281,7 @@ impl Store {
     }
 
     /// Flushes and checkpoints everything for a clean shutdown.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.flush_since(u64::MAX).await;
         self.save_positions().await;
         let left = self.flushing.lock().await.old.is_some();

@@ -34,11 +34,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub fn has_segments(&self) -> bool {
+    pub(crate) fn has_segments(&self) -> bool {
         self.format > BASE_FORMAT
     }
 
-    pub fn has_overlays(&self) -> bool {
+    pub(crate) fn has_overlays(&self) -> bool {
         self.format >= 3
     }
 }

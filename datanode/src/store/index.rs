@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 impl Store {
     /// The replica of a block.
-    pub fn get(&self, block: BlockId) -> Res<Arc<Replica>> {
+    pub(crate) fn get(&self, block: BlockId) -> Res<Arc<Replica>> {
         let mut index = lock(&self.index);
         if let Some(replica) = index.get(&block) {
             return Ok(replica.clone());
@@ -58,7 +58,7 @@ impl Store {
     }
 
     /// The full block report in block order, including bad replicas.
-    pub fn report(&self) -> Vec<ReplicaInfo> {
+    pub(crate) fn report(&self) -> Vec<ReplicaInfo> {
         let index = lock(&self.index);
         let mut report: Vec<_> = index.values().filter_map(|r| r.reported_info()).collect();
         self.shared.segments.with_replicas(BlockId(0), |packed| {
@@ -80,7 +80,7 @@ impl Store {
     }
 
     /// The first good replica with an ID of at least `block`.
-    pub fn next_from(&self, mut block: BlockId) -> Option<Arc<Replica>> {
+    pub(crate) fn next_from(&self, mut block: BlockId) -> Option<Arc<Replica>> {
         loop {
             let next = *self.blocks_from(block, 1).first()?;
             if let Some(replica) = self.get(next).ok().filter(|r| r.info().is_some()) {
@@ -91,7 +91,7 @@ impl Store {
     }
 
     /// Up to `max` blocks of a partition that have a replica here, good or bad.
-    pub fn blocks_of(&self, partition: u32, max: usize) -> Vec<BlockId> {
+    pub(crate) fn blocks_of(&self, partition: u32, max: usize) -> Vec<BlockId> {
         let mut blocks = self.blocks_from(BlockId::first_of(partition), max);
         blocks.retain(|block| block.partition() == partition);
         blocks
@@ -111,7 +111,7 @@ impl Store {
     }
 
     /// The number of replicas and their total bytes.
-    pub fn size(&self) -> (u64, u64) {
+    pub(crate) fn size(&self) -> (u64, u64) {
         let listed = lock(&self.index).len() + self.shared.segments.count();
         let twice = self.shared.loaded_packed.load(Ordering::Relaxed);
         let bytes = self.shared.disk_space.used();

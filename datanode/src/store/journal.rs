@@ -112,7 +112,7 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Writes the unproven records again and syncs them: after a failed sync they may be in the page cache only.
-    pub async fn secure(&self, io: &Io, names: &Paths) -> io::Result<File> {
+    pub(crate) async fn secure(&self, io: &Io, names: &Paths) -> io::Result<File> {
         let file = io
             .open(&names.journal(self.number), Open::write_create())
             .await?;
@@ -148,7 +148,7 @@ impl Writer {
 
 impl Journal {
     /// Creates journal file `number`. Earlier files hold all records before `next_lsn`.
-    pub async fn create(
+    pub(crate) async fn create(
         io: &Io,
         names: &Paths,
         metrics: &Arc<Metrics>,
@@ -172,7 +172,7 @@ impl Journal {
     }
 
     /// Reopens the newest file when the disk is too full for a new one. `touched` covers the blocks of its records.
-    pub async fn resume(
+    pub(crate) async fn resume(
         io: &Io,
         names: &Paths,
         metrics: &Arc<Metrics>,
@@ -213,12 +213,12 @@ impl Journal {
     }
 
     /// Whether this process wrote a record to the newest file.
-    pub fn is_in_newest(&self, lsn: u64) -> bool {
+    pub(crate) fn is_in_newest(&self, lsn: u64) -> bool {
         lsn >= self.first.load(Ordering::Relaxed)
     }
 
     /// The error that disabled the journal, if any.
-    pub fn failed(&self) -> Option<&str> {
+    pub(crate) fn failed(&self) -> Option<&str> {
         self.failed.get().map(String::as_str)
     }
 
@@ -235,23 +235,23 @@ impl Journal {
     }
 
     /// Bytes of records in the newest file.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// Whether the newest file has no records.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.bytes() == 0
     }
 
     /// The highest LSN known to be durable.
-    pub fn durable(&self) -> u64 {
+    pub(crate) fn durable(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }
 
     /// Appends records and returns the last LSN. They are not durable until [`Journal::sync`]. On error, nothing is
     /// appended; the journal remains usable after a resource shortage.
-    pub async fn append(&self, records: &[Record]) -> io::Result<u64> {
+    pub(crate) async fn append(&self, records: &[Record]) -> io::Result<u64> {
         let mut w = self.writer.lock().await;
         self.check()?;
         let durable = self.durable();
@@ -312,7 +312,7 @@ impl Journal {
     }
 
     /// Waits until record `lsn` is durable. The first waiter syncs for all.
-    pub async fn sync(&self, lsn: u64) -> io::Result<()> {
+    pub(crate) async fn sync(&self, lsn: u64) -> io::Result<()> {
         if self.durable() >= lsn {
             return Ok(());
         }
@@ -357,7 +357,7 @@ impl Journal {
     }
 
     /// Syncs the current file and starts a new one. Returns the old file's number and blocks.
-    pub async fn rotate(&self) -> io::Result<(u64, BTreeSet<BlockId>)> {
+    pub(crate) async fn rotate(&self) -> io::Result<(u64, BTreeSet<BlockId>)> {
         let _turn = self.syncing.lock().await;
         let mut w = self.writer.lock().await;
         self.check()?;
@@ -378,7 +378,7 @@ impl Journal {
     }
 
     /// Removes a checkpointed file.
-    pub async fn remove(&self, number: u64) -> io::Result<()> {
+    pub(crate) async fn remove(&self, number: u64) -> io::Result<()> {
         match self.io.remove_file(&self.names.journal(number)).await {
             // An earlier attempt got this far.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}

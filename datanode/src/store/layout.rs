@@ -8,7 +8,7 @@ pub(crate) const REPLICA_VERSION: u32 = 1;
 /// Bytes of the header; the checksum slots follow it.
 pub(crate) const HEADER_LEN: usize = 128;
 /// Largest block size, bytes.
-pub(crate) const MAX_BLOCK_SIZE: u64 = 1 << 30;
+const MAX_BLOCK_SIZE: u64 = 1 << 30;
 
 const MAGIC: [u8; 8] = *b"boomblk\n";
 const FLAG_BAD: u32 = 1;
@@ -40,28 +40,28 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Returns `None` for an invalid block size.
-    pub fn new(block_size: u64) -> Option<Layout> {
+    pub(crate) fn new(block_size: u64) -> Option<Layout> {
         let fits = block_size > 0 && block_size <= MAX_BLOCK_SIZE;
         (fits && block_size.is_multiple_of(CHUNK64)).then_some(Layout { block_size })
     }
 
     /// Chunks of a full block.
-    pub fn chunks(self) -> u32 {
+    pub(crate) fn chunks(self) -> u32 {
         chunks_of(self.block_size)
     }
 
     /// Where the data starts in the file.
-    pub fn data_at(self) -> u64 {
+    pub(crate) fn data_at(self) -> u64 {
         (HEADER_LEN as u64 + 4 * u64::from(self.chunks())).next_multiple_of(CHUNK64)
     }
 
     /// Where a chunk's checksum is in the file.
-    pub fn slot_at(self, chunk: u32) -> u64 {
+    pub(crate) fn slot_at(self, chunk: u32) -> u64 {
         HEADER_LEN as u64 + 4 * u64::from(chunk)
     }
 
     /// Where a chunk's data is in the file.
-    pub fn chunk_at(self, chunk: u32) -> u64 {
+    pub(crate) fn chunk_at(self, chunk: u32) -> u64 {
         self.data_at() + chunk_start(chunk)
     }
 }
@@ -106,7 +106,7 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Header {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&REPLICA_VERSION.to_le_bytes());
@@ -123,7 +123,7 @@ impl Header {
     }
 
     /// Reads a header from the first bytes of a file.
-    pub fn parse(bytes: &[u8]) -> Parsed {
+    pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         let head = bytes.get(..HEADER_LEN).unwrap_or(bytes);
         if head.iter().all(|b| *b == 0) {
             return Parsed::Blank;
@@ -181,12 +181,12 @@ pub(crate) struct LinkName {
 }
 
 impl LinkName {
-    pub fn suffix(&self) -> String {
+    pub(crate) fn suffix(&self) -> String {
         format!("+{}.{:016x}.{}", self.level, self.source.0, self.file_len)
     }
 
     /// Splits a file name into its start and its suffix, if it has a valid one.
-    pub fn split(name: &str) -> (&str, Option<LinkName>) {
+    pub(crate) fn split(name: &str) -> (&str, Option<LinkName>) {
         let parse = || {
             let (start, suffix) = name.split_once('+')?;
             let mut parts = suffix.splitn(3, '.');
@@ -207,44 +207,44 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
-    pub fn new(root: &Path) -> Paths {
+    pub(crate) fn new(root: &Path) -> Paths {
         Paths {
             root: root.to_path_buf(),
         }
     }
 
     /// The data directory.
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// The directory of the segments.
-    pub fn segments(&self) -> PathBuf {
+    pub(crate) fn segments(&self) -> PathBuf {
         self.root.join("segments")
     }
 
     /// A segment file.
-    pub fn segment(&self, number: u32) -> PathBuf {
+    pub(crate) fn segment(&self, number: u32) -> PathBuf {
         self.segments().join(format!("{number:08x}"))
     }
 
     /// The index of a segment.
-    pub fn segment_index(&self, number: u32) -> PathBuf {
+    pub(crate) fn segment_index(&self, number: u32) -> PathBuf {
         self.segments().join(format!("{number:08x}.index"))
     }
 
     /// The lock file.
-    pub fn lock(&self) -> PathBuf {
+    pub(crate) fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }
 
     /// The identity file.
-    pub fn identity(&self) -> PathBuf {
+    pub(crate) fn identity(&self) -> PathBuf {
         self.root.join("identity")
     }
 
     /// The file with the highest ballot accepted from a partition.
-    pub fn ballot(&self, partition: u32) -> PathBuf {
+    pub(crate) fn ballot(&self, partition: u32) -> PathBuf {
         match partition {
             0 => self.root.join("ballot"),
             _ => self.root.join(format!("ballot-{partition}")),
@@ -252,55 +252,55 @@ impl Paths {
     }
 
     /// The directory of replicas.
-    pub fn blocks(&self) -> PathBuf {
+    pub(crate) fn blocks(&self) -> PathBuf {
         self.root.join("blocks")
     }
 
     /// The index of the replica files.
-    pub fn file_index(&self) -> PathBuf {
+    pub(crate) fn file_index(&self) -> PathBuf {
         self.root.join("blocks.index")
     }
 
     /// The positions of blocks in their files.
-    pub fn positions(&self) -> PathBuf {
+    pub(crate) fn positions(&self) -> PathBuf {
         self.root.join("positions")
     }
 
     /// The directory of deleted replicas.
-    pub fn trash(&self) -> PathBuf {
+    pub(crate) fn trash(&self) -> PathBuf {
         self.root.join("trash")
     }
 
     /// The directory of incomplete incoming copies.
-    pub fn copies(&self) -> PathBuf {
+    pub(crate) fn copies(&self) -> PathBuf {
         self.root.join("copy")
     }
 
     /// The directory of bad replicas that have been replaced.
-    pub fn quarantine(&self) -> PathBuf {
+    pub(crate) fn quarantine(&self) -> PathBuf {
         self.root.join("quarantine")
     }
 
     /// A journal file.
-    pub fn journal(&self, number: u64) -> PathBuf {
+    pub(crate) fn journal(&self, number: u64) -> PathBuf {
         self.root.join(format!("journal.{number:016x}"))
     }
 
     /// A replica's directory. Each holds at most 4,096 blocks, and at most 4,096 share a parent.
-    pub fn block_dir(&self, block: BlockId) -> PathBuf {
+    pub(crate) fn block_dir(&self, block: BlockId) -> PathBuf {
         let upper = format!("{:x}", block.0 >> 24);
         let lower = format!("{:03x}", (block.0 >> 12) & 0xfff);
         self.blocks().join(upper).join(lower)
     }
 
     /// A replica's link to a base.
-    pub fn link(&self, block: BlockId, link: LinkName) -> PathBuf {
+    pub(crate) fn link(&self, block: BlockId, link: LinkName) -> PathBuf {
         self.block_dir(block)
             .join(block.file_name() + &link.suffix())
     }
 
     /// A replica's file.
-    pub fn replica(&self, block: BlockId) -> PathBuf {
+    pub(crate) fn replica(&self, block: BlockId) -> PathBuf {
         self.block_dir(block).join(block.file_name())
     }
 }

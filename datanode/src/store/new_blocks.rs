@@ -22,7 +22,11 @@ pub(crate) type BlockWithData = (NewBlock, Bytes);
 
 impl Store {
     /// Creates replicas, durably if `sync` is set. Returns the failures.
-    pub async fn put_new(&self, new: Vec<BlockWithData>, sync: bool) -> Vec<(BlockId, Failure)> {
+    pub(crate) async fn put_new(
+        &self,
+        new: Vec<BlockWithData>,
+        sync: bool,
+    ) -> Vec<(BlockId, Failure)> {
         let (small, others) = self.split_for_journal(new);
         let mut failed = self.put_in_journal(small, sync).await;
         for (new, data) in others {
@@ -36,7 +40,7 @@ impl Store {
 
     /// Creates the empty replica of a new block that is too large for the journal. [`Store::put_new`] fills it, and
     /// reports any error.
-    pub async fn prepare(&self, new: &NewBlock) -> Option<ReplicaInfo> {
+    pub(crate) async fn prepare(&self, new: &NewBlock) -> Option<ReplicaInfo> {
         if chunks_of(new.length) <= MAX_JOURNALED {
             return None;
         }
@@ -55,7 +59,7 @@ impl Store {
     }
 
     /// Durably creates replicas of small blocks that have none here. Returns the failures.
-    pub async fn put_copies(&self, copies: Vec<BlockWithData>) -> Vec<(BlockId, Failure)> {
+    pub(crate) async fn put_copies(&self, copies: Vec<BlockWithData>) -> Vec<(BlockId, Failure)> {
         let (small, others) = self.split_for_journal(copies);
         let mut failed = self.put_in_journal(small, true).await;
         failed.extend(others.into_iter().map(|(NewBlock { block, .. }, _)| {

@@ -22,7 +22,7 @@ const ROUND_NS: u64 = 1_000_000_000;
 
 impl Store {
     /// Raises the directory's format, if this release knows the given one. Earlier releases then refuse the directory.
-    pub async fn upgrade_format(&self, format: u64) -> Result<(), Error> {
+    pub(crate) async fn upgrade_format(&self, format: u64) -> Result<(), Error> {
         let mut identity = self.identity.lock().await;
         let format = format.min(FORMAT);
         if identity.format >= format {
@@ -74,7 +74,7 @@ impl Store {
 
     /// The bytes that the replicas will take once they are packed. Until then a small one is charged for a file, and
     /// the balancer would consider a DataNode full that has just received many.
-    pub fn settled_bytes(&self) -> u64 {
+    pub(crate) fn settled_bytes(&self) -> u64 {
         let gain = self.packing_gain.load(Ordering::Relaxed);
         self.shared.disk_space.used().saturating_sub(gain)
     }
@@ -141,7 +141,7 @@ impl Store {
     }
 
     /// Expires deleted replicas, compacts segments and converts small files. Runs every second.
-    pub async fn tidy_segments(&self) {
+    pub(crate) async fn tidy_segments(&self) {
         let (io, segments) = (&self.shared.io, &self.shared.segments);
         let disk_space = &self.shared.disk_space;
         let started_ns = io.mono_ns();

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 impl Store {
     /// Whether the store has had a part since it was opened.
-    pub fn has_parts(&self) -> bool {
+    pub(crate) fn has_parts(&self) -> bool {
         self.shared.has_parts.load(Ordering::Relaxed)
     }
 
     /// The stripes of a partition's intact parts.
-    pub async fn stripes(&self, partition: u32) -> Vec<Stripe> {
+    pub(crate) async fn stripes(&self, partition: u32) -> Vec<Stripe> {
         let mut parts = self.report();
         parts.retain(|part| {
             part.generation == PART_GENERATION && part.block.partition() == partition

@@ -42,7 +42,7 @@ impl Store {
     }
 
     /// The positions are durable after the next [`Store::save_positions`].
-    pub async fn note_positions(&self, positions: &[BlockPosition]) {
+    pub(crate) async fn note_positions(&self, positions: &[BlockPosition]) {
         let today = self.today();
         self.unsaved_positions
             .lock()
@@ -51,7 +51,7 @@ impl Store {
     }
 
     /// Runs every second.
-    pub async fn save_positions(&self) {
+    pub(crate) async fn save_positions(&self) {
         let mut unsaved = self.unsaved_positions.lock().await;
         if !unsaved.is_empty()
             && let Err(e) = self.append_positions(&mut unsaved).await
@@ -94,7 +94,7 @@ impl Store {
     }
 
     /// The known positions of a partition's blocks.
-    pub async fn positions(&self, partition: u32) -> io::Result<Vec<BlockPosition>> {
+    pub(crate) async fn positions(&self, partition: u32) -> io::Result<Vec<BlockPosition>> {
         let unsaved = self.unsaved_positions.lock().await;
         let mut bytes = match self
             .shared

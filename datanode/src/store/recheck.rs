@@ -13,7 +13,7 @@ pub(crate) struct Recheck {
 
 impl Recheck {
     /// Doubles the pause and starts it.
-    pub fn postpone(&mut self, now_ns: u64) {
+    pub(crate) fn postpone(&mut self, now_ns: u64) {
         self.pause_ns = (self.pause_ns * 2).clamp(FIRST_PAUSE_NS, LONGEST_PAUSE_NS);
         self.due_ns = now_ns.saturating_add(self.pause_ns);
     }

@@ -115,7 +115,7 @@ impl Journals {
 
 impl Store {
     /// Locks and recovers a data directory. A rejected directory is left unchanged.
-    pub async fn open(
+    pub(crate) async fn open(
         io: &Io,
         options: Options,
         metrics: &Arc<Metrics>,

@@ -172,7 +172,7 @@ pub(crate) fn bad_replica_info(block: BlockId) -> ReplicaInfo {
 
 impl Replica {
     /// Loads a fully synced replica or, with `new`, one whose file is not yet durable.
-    pub fn new(
+    pub(crate) fn new(
         shared: &Arc<Shared>,
         place: Place,
         found: Header,
@@ -251,7 +251,7 @@ impl Replica {
     }
 
     /// Sets the holes that its file has.
-    pub fn with_holes(self, mut holes: Holes) -> Replica {
+    pub(crate) fn with_holes(self, mut holes: Holes) -> Replica {
         {
             let mut m = lock(&self.meta);
             holes.truncate(m.length);
@@ -264,19 +264,19 @@ impl Replica {
     }
 
     /// Notes whether its header comes from the file index.
-    pub fn assumed(self, is_assumed: bool) -> Replica {
+    pub(crate) fn assumed(self, is_assumed: bool) -> Replica {
         lock(&self.meta).is_assumed = is_assumed;
         self
     }
 
     /// Notes the chunks that recovery wrote in place without a sync, with their checksums.
-    pub fn with_writeback(self, chunks: BTreeMap<u32, u32>) -> Replica {
+    pub(crate) fn with_writeback(self, chunks: BTreeMap<u32, u32>) -> Replica {
         lock(&self.meta).writeback = chunks;
         self
     }
 
     /// Completes [`Replica::in_journal`] for a replica recovered on a full disk. `holes` is `None` if it has no file.
-    pub fn deferred(self, synced: u64, holes: Option<Holes>, cut: Option<u64>) -> Replica {
+    pub(crate) fn deferred(self, synced: u64, holes: Option<Holes>, cut: Option<u64>) -> Replica {
         {
             let mut m = lock(&self.meta);
             (m.synced, m.logged, m.cut_from) = (synced, synced, cut);
@@ -287,7 +287,7 @@ impl Replica {
     }
 
     /// The chunks that take no space.
-    pub fn holes(&self) -> Holes {
+    pub(crate) fn holes(&self) -> Holes {
         lock(&self.meta).holes.clone()
     }
 
@@ -305,7 +305,7 @@ impl Replica {
     }
 
     /// Whether the replica has exactly this generation, length and checksums.
-    pub async fn has(&self, generation: Generation, crcs: &[u32], length: u64) -> bool {
+    pub(crate) async fn has(&self, generation: Generation, crcs: &[u32], length: u64) -> bool {
         let _shared = self.gate.read().await;
         let now = {
             let m = lock(&self.meta);
@@ -316,7 +316,7 @@ impl Replica {
     }
 
     /// The generation and length; `None` if the replica is bad or deleted.
-    pub fn info(&self) -> Option<ReplicaInfo> {
+    pub(crate) fn info(&self) -> Option<ReplicaInfo> {
         let m = lock(&self.meta);
         (m.bad.is_none() && !m.deleted).then_some(ReplicaInfo {
             block: self.block,
@@ -326,38 +326,38 @@ impl Replica {
     }
 
     /// The block report entry; `None` if the replica is deleted.
-    pub fn reported_info(&self) -> Option<ReplicaInfo> {
+    pub(crate) fn reported_info(&self) -> Option<ReplicaInfo> {
         let deleted = lock(&self.meta).deleted;
         self.info()
             .or_else(|| (!deleted).then(|| bad_replica_info(self.block)))
     }
 
-    pub fn generation(&self) -> Generation {
+    pub(crate) fn generation(&self) -> Generation {
         lock(&self.meta).generation
     }
 
     /// Whether the replica is at least as recent as this generation and length. The length matters because a crash can
     /// shorten a replica without changing its generation.
-    pub fn is_as_good(&self, generation: Generation, length: u64) -> bool {
+    pub(crate) fn is_as_good(&self, generation: Generation, length: u64) -> bool {
         let m = lock(&self.meta);
         (m.generation, m.length) >= (generation, length)
     }
 
     /// Whether it has the bytes of this version that no truncation has removed. A crash can keep a newer generation, and
     /// lose data that was written before it.
-    pub fn contains(&self, generation: Generation, length: u64) -> bool {
+    pub(crate) fn contains(&self, generation: Generation, length: u64) -> bool {
         let m = lock(&self.meta);
         let is_cut_off = m.generation > generation && m.was_truncated;
         m.generation >= generation && m.length >= length || is_cut_off
     }
 
     /// The reason the replica is marked bad, if it is.
-    pub fn bad(&self) -> Option<String> {
+    pub(crate) fn bad(&self) -> Option<String> {
         lock(&self.meta).bad.clone()
     }
 
     /// Approximate disk usage in bytes.
-    pub fn footprint(&self) -> u64 {
+    pub(crate) fn footprint(&self) -> u64 {
         lock(&self.meta).footprint()
     }
 
@@ -419,7 +419,7 @@ impl Replica {
     }
 
     /// Caches a handle, if the limit allows.
-    pub fn keep(&self, file: &File) {
+    pub(crate) fn keep(&self, file: &File) {
         let mut m = lock(&self.meta);
         if m.file.is_none()
             && self.shared.handles.load(Ordering::Relaxed) < self.shared.max_handles()
@@ -430,7 +430,7 @@ impl Replica {
     }
 
     /// Closes the kept handle if it was not used since `before` (monotonic ns).
-    pub fn close_idle(&self, before: u64) {
+    pub(crate) fn close_idle(&self, before: u64) {
         let mut m = lock(&self.meta);
         if m.used_at < before && m.file.take().is_some() {
             self.shared.handles.fetch_sub(1, Ordering::Relaxed);
@@ -469,7 +469,7 @@ impl Replica {
 
     /// Takes the replica out of service until [`Replica::reinstate`] succeeds, and tells the NameNodes. Its intact
     /// chunks can still be read.
-    pub async fn mark_bad(&self, reason: &str) {
+    pub(crate) async fn mark_bad(&self, reason: &str) {
         {
             let mut m = lock(&self.meta);
             if m.bad.is_some() || m.deleted {
@@ -506,7 +506,7 @@ impl Replica {
     }
 
     /// Marks the replica deleted before its file is moved. Returns the record to journal.
-    pub async fn retire(&self) -> Option<Record> {
+    pub(crate) async fn retire(&self) -> Option<Record> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
         let mut m = lock(&self.meta);

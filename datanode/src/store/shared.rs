@@ -55,7 +55,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     #[expect(clippy::too_many_arguments, reason = "called once")]
-    pub fn new(
+    pub(crate) fn new(
         io: Io,
         names: Paths,
         journal: Journal,
@@ -89,17 +89,17 @@ impl Shared {
     }
 
     /// Unlocks the data directory.
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         drop(lock(&self.directory).take());
     }
 
     /// Whether small replicas are stored in segments.
-    pub fn packs(&self) -> bool {
+    pub(crate) fn packs(&self) -> bool {
         self.packs.load(Ordering::Relaxed)
     }
 
     /// [`DiskSpace::take`], compacting segments if necessary.
-    pub async fn take_space(&self, bytes: u64, block: BlockId) -> Res<()> {
+    pub(crate) async fn take_space(&self, bytes: u64, block: BlockId) -> Res<()> {
         loop {
             let taken = self.disk_space.take(bytes, block).await;
             if taken.is_ok() || !self.segments.compact(Pressure::Full).await {
@@ -109,12 +109,12 @@ impl Shared {
     }
 
     /// Frees space after ENOSPC, regardless of the reported free space. Returns whether anything was removed.
-    pub async fn reclaim(&self, bytes: u64) -> bool {
+    pub(crate) async fn reclaim(&self, bytes: u64) -> bool {
         self.disk_space.reclaim(bytes).await || self.segments.compact(Pressure::Full).await
     }
 
     /// How many replica files may stay open between operations.
-    pub fn max_handles(&self) -> u64 {
+    pub(crate) fn max_handles(&self) -> u64 {
         MAX_HANDLES.min(self.io.descriptor_limit().unwrap_or(u64::MAX) / DESCRIPTORS_EACH)
     }
 
@@ -148,18 +148,18 @@ impl Shared {
     }
 
     /// A fencing token that is unique since startup.
-    pub fn token(&self) -> u64 {
+    pub(crate) fn token(&self) -> u64 {
         self.tokens.fetch_add(1, Ordering::Relaxed)
     }
 
     /// A new path in the quarantine directory.
-    pub fn aside(&self, block: BlockId, generation: Generation) -> PathBuf {
+    pub(crate) fn aside(&self, block: BlockId, generation: Generation) -> PathBuf {
         let name = format!("{:016x}.{}.{}", block.0, generation.0, self.io.now_ns());
         self.names.quarantine().join(name)
     }
 
     /// Stops the DataNode. Only the first error is kept.
-    pub fn fail(&self, error: Error) {
+    pub(crate) fn fail(&self, error: Error) {
         self.failure.change(|now| {
             if now.is_some() {
                 return false;
@@ -171,7 +171,7 @@ impl Shared {
     }
 
     /// Converts a journal error for the writer, and stops the DataNode if the journal is unusable.
-    pub fn journal_failed(&self, block: BlockId, error: &io::Error) -> boomfs_wire::Failure {
+    pub(crate) fn journal_failed(&self, block: BlockId, error: &io::Error) -> boomfs_wire::Failure {
         if let Some(reason) = self.journal.failed() {
             self.fail(Error::DiskFailed {
                 path: self.names.root().to_path_buf(),
@@ -182,12 +182,12 @@ impl Shared {
     }
 
     /// Appends one record.
-    pub async fn append(&self, record: Record) -> Res<u64> {
+    pub(crate) async fn append(&self, record: Record) -> Res<u64> {
         self.append_all(&[record]).await
     }
 
     /// Appends records, purging the trash if the disk is full.
-    pub async fn append_all(&self, records: &[Record]) -> Res<u64> {
+    pub(crate) async fn append_all(&self, records: &[Record]) -> Res<u64> {
         let mut written = self.journal.append(records).await;
         if written.as_ref().is_err_and(boomfs_io::is_full) && self.reclaim(STEP).await {
             written = self.journal.append(records).await;
@@ -197,7 +197,7 @@ impl Shared {
     }
 
     /// Appends and syncs the record of a change that cannot be undone, waiting out shortages.
-    pub async fn commit(&self, record: &Record) -> Res<()> {
+    pub(crate) async fn commit(&self, record: &Record) -> Res<()> {
         let append = || self.journal.append(std::slice::from_ref(record));
         let lsn = self.persist("write to the journal", append).await;
         let lsn = lsn.map_err(|e| self.journal_failed(record.block, &e))?;
@@ -205,7 +205,7 @@ impl Shared {
     }
 
     /// [`Io::retry_shortage`], emptying the trash while the disk is full.
-    pub async fn persist<T, F: Future<Output = io::Result<T>>>(
+    pub(crate) async fn persist<T, F: Future<Output = io::Result<T>>>(
         &self,
         what: &str,
         operation: impl Fn() -> F,
@@ -221,13 +221,13 @@ impl Shared {
     }
 
     /// Waits until a record is on disk.
-    pub async fn sync_journal(&self, block: BlockId, lsn: u64) -> Res<()> {
+    pub(crate) async fn sync_journal(&self, block: BlockId, lsn: u64) -> Res<()> {
         let synced = self.journal.sync(lsn).await;
         synced.map_err(|e| self.journal_failed(block, &e))
     }
 
     /// Refuses writes on a disk that failed.
-    pub fn check(&self) -> Res<()> {
+    pub(crate) fn check(&self) -> Res<()> {
         match self.journal.failed() {
             Some(reason) => Err(fail(
                 errno::EIO,

@@ -22,7 +22,7 @@ const ROUND_NS: u64 = 500_000_000;
 
 impl Store {
     /// Fills a pipeline's empty replica with the first `length` bytes of another, durably.
-    pub async fn clone_replica(
+    pub(crate) async fn clone_replica(
         &self,
         writer: &Writer,
         from: BlockId,
@@ -145,7 +145,7 @@ impl Store {
     }
 
     /// Runs every second. If space is low, all reviews are due.
-    pub async fn tidy_bases(&self) {
+    pub(crate) async fn tidy_bases(&self) {
         let (io, bases) = (&self.shared.io, &self.shared.bases);
         let started_ns = io.mono_ns();
         let by_ns = match self.shared.disk_space.pressure() {

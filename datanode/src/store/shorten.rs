@@ -13,7 +13,7 @@ const REMEMBERED_NS: u64 = 600_000_000_000;
 
 impl Store {
     /// Skips an order that arrives during another. The leader repeats it until the new lengths are reported.
-    pub async fn shorten(self: Arc<Self>, replicas: Vec<ReplicaInfo>) {
+    pub(crate) async fn shorten(self: Arc<Self>, replicas: Vec<ReplicaInfo>) {
         let Ok(_turn) = self.shortening.try_lock() else {
             return;
         };

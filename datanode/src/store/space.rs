@@ -83,11 +83,11 @@ pub(super) struct Withdrawn {
 }
 
 impl Withdrawn {
-    pub fn block(&self) -> BlockId {
+    pub(crate) fn block(&self) -> BlockId {
         self.entry.block
     }
 
-    pub fn link(&self) -> Option<LinkName> {
+    pub(crate) fn link(&self) -> Option<LinkName> {
         self.entry.link
     }
 }
@@ -135,7 +135,7 @@ pub(crate) struct DiskSpace {
 
 impl DiskSpace {
     /// Scans the trash and measures free space, without modifying anything.
-    pub async fn open(
+    pub(crate) async fn open(
         io: &Io,
         names: &Paths,
         limit: u64,
@@ -172,7 +172,7 @@ impl DiskSpace {
     }
 
     /// Measures free space again.
-    pub async fn refresh(&self) {
+    pub(crate) async fn refresh(&self) {
         if let Err(e) = self.measure().await {
             tracing::warn!("{}: cannot query free space: {e}", self.root.display());
         }
@@ -187,7 +187,7 @@ impl DiskSpace {
     }
 
     /// Notes whether the last checkpoint found the disk full. An exceeded quota shows in no other way.
-    pub fn set_stalled(&self, stalled: bool) {
+    pub(crate) fn set_stalled(&self, stalled: bool) {
         lock(&self.level).stalled = stalled;
     }
 
@@ -218,7 +218,7 @@ impl DiskSpace {
     }
 
     /// Whether an inode is free for a replica file, after emptying the trash if need be.
-    pub async fn has_inode(&self) -> bool {
+    pub(crate) async fn has_inode(&self) -> bool {
         if !lock(&self.level).has_inodes_beyond(FEW_INODES) {
             self.refresh().await;
             self.empty(|_, level, _| !level.has_inodes_beyond(RESERVED_INODES))
@@ -231,7 +231,7 @@ impl DiskSpace {
     ///
     /// # Errors
     /// `StorageFull`.
-    pub async fn take_inode(&self) -> io::Result<()> {
+    pub(crate) async fn take_inode(&self) -> io::Result<()> {
         if !self.has_inode().await {
             let why = "the DataNode's filesystem is out of inodes; remove files or enlarge it";
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
@@ -248,7 +248,7 @@ impl DiskSpace {
     }
 
     /// How urgently the segments must give space back.
-    pub fn pressure(&self) -> Pressure {
+    pub(crate) fn pressure(&self) -> Pressure {
         let level = lock(&self.level);
         match (level.stalled, self.ready(&level) < self.wanted(&level)) {
             (true, _) => Pressure::Full,
@@ -258,7 +258,7 @@ impl DiskSpace {
     }
 
     /// The time by which a replica must have been deleted for its retention to be over, in monotonic ns.
-    pub fn expired_before(&self) -> Option<u64> {
+    pub(crate) fn expired_before(&self) -> Option<u64> {
         self.io.mono_ns().checked_sub(ns(KEPT))
     }
 
@@ -285,7 +285,7 @@ impl DiskSpace {
     }
 
     /// Capacity and free space for replicas, bytes.
-    pub fn report(&self) -> (u64, u64) {
+    pub(crate) fn report(&self) -> (u64, u64) {
         let mut level = lock(&self.level);
         let free = self.ready(&level).saturating_add(self.reclaimable(&level));
         let capacity = self.capacity(&level);
@@ -294,7 +294,7 @@ impl DiskSpace {
     }
 
     /// The disk's identity and usage, so that a disk shared by several DataNodes is counted once.
-    pub fn disk(&self) -> DiskState {
+    pub(crate) fn disk(&self) -> DiskState {
         let level = lock(&self.level);
         DiskState {
             disk: level.disk.disk,
@@ -324,7 +324,7 @@ impl DiskSpace {
     ///
     /// # Errors
     /// ENOSPC.
-    pub async fn take(&self, bytes: u64, block: BlockId) -> Res<()> {
+    pub(crate) async fn take(&self, bytes: u64, block: BlockId) -> Res<()> {
         if bytes == 0 || self.try_take(bytes, false) {
             return Ok(());
         }
@@ -342,24 +342,24 @@ impl DiskSpace {
     }
 
     /// Bytes used by replicas.
-    pub fn used(&self) -> u64 {
+    pub(crate) fn used(&self) -> u64 {
         lock(&self.level).used
     }
 
     /// Accounts for existing replicas.
-    pub fn count(&self, bytes: u64) {
+    pub(crate) fn count(&self, bytes: u64) {
         let mut level = lock(&self.level);
         level.used = level.used.saturating_add(bytes);
     }
 
     /// Releases a reservation. Free disk space is updated by the next measurement.
-    pub fn give(&self, bytes: u64) {
+    pub(crate) fn give(&self, bytes: u64) {
         let mut level = lock(&self.level);
         level.used = level.used.saturating_sub(bytes);
     }
 
     /// Replaces one charge with another.
-    pub fn adjust(&self, charged: u64, actual: u64) {
+    pub(crate) fn adjust(&self, charged: u64, actual: u64) {
         let mut level = lock(&self.level);
         level.used = level.used.saturating_add(actual).saturating_sub(charged);
     }
@@ -368,13 +368,13 @@ impl DiskSpace {
     ///
     /// # Errors
     /// An I/O error other than a resource shortage.
-    pub async fn throw(&self, from: &Path, record: &Record, bytes: u64) -> io::Result<()> {
+    pub(crate) async fn throw(&self, from: &Path, record: &Record, bytes: u64) -> io::Result<()> {
         self.throw_as(from, record.block, record.generation, None, bytes)
             .await
     }
 
     /// Like [`DiskSpace::throw`], for a replica's link to a base.
-    pub async fn throw_link(
+    pub(crate) async fn throw_link(
         &self,
         from: &Path,
         block: BlockId,
@@ -469,13 +469,13 @@ impl DiskSpace {
     }
 
     /// Purges `bytes` after ENOSPC, regardless of the reported free space. Returns whether anything was removed.
-    pub async fn reclaim(&self, bytes: u64) -> bool {
+    pub(crate) async fn reclaim(&self, bytes: u64) -> bool {
         let left = lock(&self.level).thrown_bytes.saturating_sub(bytes);
         self.empty(|_, level, _| level.thrown_bytes > left).await
     }
 
     /// Purges expired entries and restores the headroom. Runs every second.
-    pub async fn tidy(&self) {
+    pub(crate) async fn tidy(&self) {
         let expired_before = self.expired_before();
         self.empty(|disk_space, level, since_ns| {
             Some(since_ns) <= expired_before

@@ -16,12 +16,12 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    pub fn new(chunk: u32, data: Bytes) -> Piece {
+    pub(crate) fn new(chunk: u32, data: Bytes) -> Piece {
         let crc = chunk_checksum(&data);
         Piece { chunk, data, crc }
     }
 
-    pub fn of_images(images: &[Image], crcs: Vec<u32>) -> Vec<Piece> {
+    pub(crate) fn of_images(images: &[Image], crcs: Vec<u32>) -> Vec<Piece> {
         let piece = |(image, crc): (&Image, u32)| Piece {
             chunk: image.chunk,
             data: image.data.clone(),
@@ -139,7 +139,7 @@ pub(crate) struct Holes {
 
 impl Holes {
     /// Asks the filesystem for the holes of a replica file.
-    pub async fn of(file: &File, layout: Layout) -> io::Result<Holes> {
+    pub(crate) async fn of(file: &File, layout: Layout) -> io::Result<Holes> {
         let mut holes = Holes::default();
         let len = file.len().await?;
         for Range { start, end } in file.holes(layout.data_at()).await? {
@@ -152,17 +152,17 @@ impl Holes {
         Ok(holes)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    pub fn contains(&self, chunk: u32) -> bool {
+    pub(crate) fn contains(&self, chunk: u32) -> bool {
         self.words
             .get(chunk as usize / 64)
             .is_some_and(|word| word >> (chunk % 64) & 1 == 1)
     }
 
-    pub fn set(&mut self, chunk: u32, hole: bool) {
+    pub(crate) fn set(&mut self, chunk: u32, hole: bool) {
         if self.contains(chunk) == hole {
             return;
         }
@@ -175,13 +175,13 @@ impl Holes {
     }
 
     /// Forgets the holes beyond the end of a replica of this length.
-    pub fn truncate(&mut self, length: u64) {
+    pub(crate) fn truncate(&mut self, length: u64) {
         let end = u32::try_from(self.words.len() * 64).unwrap_or(u32::MAX);
         (chunks_of(length)..end).for_each(|chunk| self.set(chunk, false));
     }
 
     /// Bytes charged for a replica of this length: its data chunks and one page for the header.
-    pub fn footprint(&self, length: u64) -> u64 {
+    pub(crate) fn footprint(&self, length: u64) -> u64 {
         (u64::from(chunks_of(length).saturating_sub(self.count)) + 1) * CHUNK64
     }
 }

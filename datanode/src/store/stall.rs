@@ -14,7 +14,7 @@ pub(crate) struct Stall(Mutex<Option<(i32, u64)>>);
 
 impl Stall {
     /// [`Io::retry_shortage`], recording the failures.
-    pub async fn retry<T, F: Future<Output = io::Result<T>>>(
+    pub(crate) async fn retry<T, F: Future<Output = io::Result<T>>>(
         &self,
         io: &Io,
         what: &str,
@@ -30,7 +30,7 @@ impl Stall {
     }
 
     /// The errno of the shortage being waited for, if any.
-    pub fn errno(&self, io: &Io) -> Option<i32> {
+    pub(crate) fn errno(&self, io: &Io) -> Option<i32> {
         let (errno, at_ns) = (*lock(&self.0))?;
         (io.mono_ns().saturating_sub(at_ns) < RECENT_NS).then_some(errno)
     }

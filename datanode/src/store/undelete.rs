@@ -21,7 +21,7 @@ const PACKED_BATCH: usize = 1024;
 impl Store {
     /// Returns replicas with at least these generations and lengths from the trash to service. Returns the blocks that
     /// were recovered, and those whose files are of no use.
-    pub async fn undelete(
+    pub(crate) async fn undelete(
         &self,
         wanted: &[ReplicaInfo],
     ) -> (Vec<BlockId>, Vec<(BlockId, Failure)>) {

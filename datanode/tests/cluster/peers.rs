@@ -12,15 +12,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-pub const CLUSTER: ClusterId = ClusterId(77);
-pub const SIZE: u64 = 1 << 20;
-pub const BLOCK: BlockId = BlockId(5);
+pub(crate) const CLUSTER: ClusterId = ClusterId(77);
+pub(crate) const SIZE: u64 = 1 << 20;
+pub(crate) const BLOCK: BlockId = BlockId(5);
 
-pub use boomfs_wire::errno::{EBADMSG, EBUSY, EINVAL, EIO, ENOENT, ESTALE};
+pub(crate) use boomfs_wire::errno::{EBADMSG, EBUSY, EINVAL, EIO, ENOENT, ESTALE};
 
 /// What a NameNode knows, by node.
 #[derive(Default)]
-pub struct Known {
+pub(crate) struct Known {
     pub replicas: BTreeMap<NodeId, BTreeMap<BlockId, (u64, u64)>>,
     pub reports: BTreeMap<NodeId, usize>,
     pub heartbeats: BTreeMap<NodeId, usize>,
@@ -29,14 +29,14 @@ pub struct Known {
 }
 
 #[derive(Clone)]
-pub struct NameNode {
+pub(crate) struct NameNode {
     pub addr: String,
     pub cluster: ClusterId,
     pub known: Arc<Mutex<Known>>,
 }
 
 impl NameNode {
-    pub async fn start(io: &Io, cluster: ClusterId) -> NameNode {
+    pub(crate) async fn start(io: &Io, cluster: ClusterId) -> NameNode {
         let listener = io.listen("127.0.0.1:0").await.unwrap();
         let namenode = NameNode {
             addr: listener.local_addr(),
@@ -53,7 +53,7 @@ impl NameNode {
         namenode
     }
 
-    pub async fn serve(self, stream: Stream) {
+    pub(crate) async fn serve(self, stream: Stream) {
         let (mut reader, mut writer) = stream.into_split();
         let Ok(Some((ToNameNode::Hello { cluster, peer }, _))) = read_message(&mut reader).await
         else {
@@ -105,7 +105,7 @@ impl NameNode {
         }
     }
 
-    pub fn receive(&self, node: NodeId, message: ToNameNode) {
+    pub(crate) fn receive(&self, node: NodeId, message: ToNameNode) {
         let mut k = self.known.lock().unwrap();
         match message {
             ToNameNode::Heartbeat { capacity, free } => {
@@ -149,7 +149,7 @@ impl NameNode {
         }
     }
 
-    pub fn replica(&self, node: u64) -> Option<(u64, u64)> {
+    pub(crate) fn replica(&self, node: u64) -> Option<(u64, u64)> {
         self.known
             .lock()
             .unwrap()
@@ -159,11 +159,11 @@ impl NameNode {
             .copied()
     }
 
-    pub fn order(&self, node: u64, ballot: u64, order: Order) {
+    pub(crate) fn order(&self, node: u64, ballot: u64, order: Order) {
         self.send(node, FromNameNode::Order { ballot, order });
     }
 
-    pub fn send(&self, node: u64, message: FromNameNode) {
+    pub(crate) fn send(&self, node: u64, message: FromNameNode) {
         self.known.lock().unwrap().orders[&NodeId(node)]
             .send(message)
             .unwrap();
@@ -171,7 +171,7 @@ impl NameNode {
 }
 
 /// Waits until something holds.
-pub async fn until(io: &Io, what: &str, holds: impl Fn() -> bool) {
+pub(crate) async fn until(io: &Io, what: &str, holds: impl Fn() -> bool) {
     for _ in 0..3000 {
         if holds() {
             return;
@@ -182,13 +182,13 @@ pub async fn until(io: &Io, what: &str, holds: impl Fn() -> bool) {
 }
 
 /// A connection to a DataNode.
-pub struct PeerConnection {
+pub(crate) struct PeerConnection {
     pub io: Io,
     pub stream: Stream,
 }
 
 impl PeerConnection {
-    pub async fn to(io: &Io, addr: &str) -> PeerConnection {
+    pub(crate) async fn to(io: &Io, addr: &str) -> PeerConnection {
         let stream = io
             .connect(addr, "datanode", Duration::from_secs(1))
             .await
@@ -199,7 +199,7 @@ impl PeerConnection {
         }
     }
 
-    pub async fn ask(&mut self, message: ToDataNode, body: &[u8]) -> (FromDataNode, Bytes) {
+    pub(crate) async fn ask(&mut self, message: ToDataNode, body: &[u8]) -> (FromDataNode, Bytes) {
         let asked = async {
             write_message(&mut self.stream, &message, body)
                 .await
@@ -215,7 +215,7 @@ impl PeerConnection {
             .unwrap()
     }
 
-    pub async fn open(
+    pub(crate) async fn open(
         &mut self,
         generation: u64,
         existing: Option<(u64, u64)>,
@@ -235,12 +235,12 @@ impl PeerConnection {
         self.ask(message, &[]).await.0
     }
 
-    pub async fn packet(&mut self, offset: u64, data: &[u8], sync: bool) -> FromDataNode {
+    pub(crate) async fn packet(&mut self, offset: u64, data: &[u8], sync: bool) -> FromDataNode {
         let parts = vec![part(offset, data)];
         self.ask(ToDataNode::Packet { parts, sync }, data).await.0
     }
 
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         generation: u64,
         offset: u64,
@@ -275,12 +275,12 @@ impl PeerConnection {
     }
 }
 
-pub fn fine() -> FromDataNode {
+pub(crate) fn fine() -> FromDataNode {
     FromDataNode::Written { failed: vec![] }
 }
 
 /// What a packet says of bytes for this offset.
-pub fn part(offset: u64, data: &[u8]) -> PacketRange {
+pub(crate) fn part(offset: u64, data: &[u8]) -> PacketRange {
     let mut checksums = Vec::new();
     let mut at = 0;
     while at < data.len() {
@@ -296,14 +296,14 @@ pub fn part(offset: u64, data: &[u8]) -> PacketRange {
     }
 }
 
-pub fn opened(members: &[u64]) -> FromDataNode {
+pub(crate) fn opened(members: &[u64]) -> FromDataNode {
     FromDataNode::Opened {
         members: members.iter().map(|n| NodeId(*n)).collect(),
         failed: vec![],
     }
 }
 
-pub fn failed_nodes(answer: &FromDataNode) -> Vec<(u64, i32)> {
+pub(crate) fn failed_nodes(answer: &FromDataNode) -> Vec<(u64, i32)> {
     match answer {
         FromDataNode::Written { failed } | FromDataNode::Opened { failed, .. } => {
             failed.iter().map(|(n, f)| (n.0, f.errno)).collect()
@@ -312,18 +312,18 @@ pub fn failed_nodes(answer: &FromDataNode) -> Vec<(u64, i32)> {
     }
 }
 
-pub fn errno(answer: &FromDataNode) -> i32 {
+pub(crate) fn errno(answer: &FromDataNode) -> i32 {
     match answer {
         FromDataNode::Failed(f) => f.errno,
         other => panic!("{other:?}"),
     }
 }
 
-pub fn pattern(len: usize) -> Vec<u8> {
+pub(crate) fn pattern(len: usize) -> Vec<u8> {
     (0..len).map(|i| (i % 253) as u8).collect()
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub io: Io,
     pub namenode: NameNode,
     pub nodes: Vec<DataNode>,
@@ -332,7 +332,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts DataNodes one after the other, so that their ids are 1, 2, ...
-    pub async fn start(ios: &[Io], io: &Io, data: impl Fn(usize) -> PathBuf) -> Cluster {
+    pub(crate) async fn start(ios: &[Io], io: &Io, data: impl Fn(usize) -> PathBuf) -> Cluster {
         let namenode = NameNode::start(io, CLUSTER).await;
         let mut nodes = Vec::new();
         let mut addrs = Vec::new();
@@ -355,7 +355,7 @@ impl Cluster {
         }
     }
 
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         for node in self.nodes {
             node.shutdown().await;
         }
@@ -363,7 +363,7 @@ impl Cluster {
 }
 
 /// Runs with real sockets and disks, and simulated.
-pub fn on_both(test: impl AsyncFn(Cluster)) {
+pub(crate) fn on_both(test: impl AsyncFn(Cluster)) {
     let world = simulated(5, &test);
     assert!(!world.trace().is_empty());
     let dir = tempfile::tempdir().unwrap();
@@ -375,7 +375,7 @@ pub fn on_both(test: impl AsyncFn(Cluster)) {
     });
 }
 
-pub fn simulated(seed: u64, test: impl AsyncFn(Cluster)) -> World {
+pub(crate) fn simulated(seed: u64, test: impl AsyncFn(Cluster)) -> World {
     let world = World::new(seed);
     world.run(async {
         let io = world.node("nn");
@@ -387,6 +387,6 @@ pub fn simulated(seed: u64, test: impl AsyncFn(Cluster)) -> World {
     world
 }
 
-pub async fn sim_cluster(_world: &World, ios: &[Io], io: &Io) -> Cluster {
+pub(crate) async fn sim_cluster(_world: &World, ios: &[Io], io: &Io) -> Cluster {
     Cluster::start(ios, io, |_| PathBuf::from("/data")).await
 }

@@ -38,7 +38,7 @@ pub(super) struct Execution {
 
 impl Execution {
     /// Starts a command in its own process group. All its output also goes to `log`.
-    pub fn start(
+    pub(crate) fn start(
         mut command: Command,
         log: &Path,
         clock: impl Fn() -> u64 + Send + 'static,
@@ -61,12 +61,12 @@ impl Execution {
         })
     }
 
-    pub fn status(&mut self) -> Result<Option<ExitStatus>> {
+    pub(crate) fn status(&mut self) -> Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
     /// Kills what is left of the process group, and returns the last lines.
-    pub fn end(mut self) -> Vec<Line> {
+    pub(crate) fn end(mut self) -> Vec<Line> {
         // The group is usually empty.
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.drained.recv_timeout(DRAIN);

@@ -11,7 +11,7 @@ impl Cluster {
             let first = self.partition.first().map(|node| node.addr.clone());
             let (flag, others) =
                 first.map_or(("--partition-of", root.clone()), |first| ("--join", first));
-            let node = self.part(
+            let node = self.new_node(
                 "namenode",
                 self.namenodes.len() + at + 1,
                 vec![flag.to_owned(), others],
@@ -38,7 +38,7 @@ impl Cluster {
     ///
     /// # Errors
     /// One of them is not running.
-    pub fn kill_partition_majority(&mut self, first: usize) -> Result<usize> {
+    pub(crate) fn kill_partition_majority(&mut self, first: usize) -> Result<usize> {
         let all = self.partition.len();
         for at in (0..all).cycle().skip(first).take(all / 2 + 1) {
             kill(&mut self.partition, at)?;
@@ -50,7 +50,7 @@ impl Cluster {
     ///
     /// # Errors
     /// One fails to start.
-    pub fn restart_partition(&mut self) -> Result<()> {
+    pub(crate) fn restart_partition(&mut self) -> Result<()> {
         for at in 0..self.partition.len() {
             if self
                 .partition

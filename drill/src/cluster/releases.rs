@@ -24,7 +24,7 @@ fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 impl Cluster {
     /// Sets the binary for a NameNode's later starts.
-    pub fn install_on_namenode(&mut self, at: usize, binary: &Path) -> Result<()> {
+    pub(crate) fn install_on_namenode(&mut self, at: usize, binary: &Path) -> Result<()> {
         let node = self.namenodes.get_mut(at).context("no such NameNode")?;
         binary.clone_into(&mut node.binary);
         Ok(())
@@ -34,7 +34,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The node does not stop cleanly, or fails to start.
-    pub fn restart_datanode_with(&mut self, at: usize, binary: &Path) -> Result<()> {
+    pub(crate) fn restart_datanode_with(&mut self, at: usize, binary: &Path) -> Result<()> {
         let node = self.datanodes.get_mut(at).context("no such DataNode")?;
         binary.clone_into(&mut node.binary);
         if let Some(mut process) = node.process.take() {
@@ -47,7 +47,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The binary starts, or changes the directory.
-    pub fn refusal_by(&self, at: usize, binary: &Path) -> Result<String> {
+    pub(crate) fn refusal_by(&self, at: usize, binary: &Path) -> Result<String> {
         let node = self.namenodes.get(at).context("no such NameNode")?;
         let data = self.data("namenode", at);
         let read = || contents(&data).with_context(|| format!("cannot read {}", data.display()));

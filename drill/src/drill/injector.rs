@@ -48,7 +48,11 @@ pub(super) struct FaultInjector {
 }
 
 impl FaultInjector {
-    pub async fn go(&mut self, course: &FaultPlan, progress: &mut impl FnMut(&str)) -> Result<()> {
+    pub(crate) async fn go(
+        &mut self,
+        course: &FaultPlan,
+        progress: &mut impl FnMut(&str),
+    ) -> Result<()> {
         self.wait_healthy().await?;
         match course {
             FaultPlan::Rounds {
@@ -106,7 +110,7 @@ impl FaultInjector {
         Ok(what)
     }
 
-    pub fn draw(&self, below: u64) -> u64 {
+    pub(crate) fn draw(&self, below: u64) -> u64 {
         self.random.below(below)
     }
 
@@ -120,7 +124,7 @@ impl FaultInjector {
     }
 
     /// Waits until all NameNodes respond and have caught up, and one is the leader.
-    pub async fn wait_healthy(&self) -> Result<()> {
+    pub(crate) async fn wait_healthy(&self) -> Result<()> {
         let started = self.shared.now();
         loop {
             let mut slots = Vec::new();
@@ -157,19 +161,23 @@ impl FaultInjector {
         self.until("no other NameNode became leader", next).await
     }
 
-    pub async fn leader(&self) -> Result<usize> {
+    pub(crate) async fn leader(&self) -> Result<usize> {
         let leader = async || self.target.leader(&self.shared.io).await;
         self.until("no leader was elected", leader).await
     }
 
-    pub async fn identity(&self, at: usize) -> Result<Identity> {
+    pub(crate) async fn identity(&self, at: usize) -> Result<Identity> {
         let identity = async || self.target.identity(&self.shared.io, at).await;
         let silent = format!("NameNode {} did not respond", at + 1);
         self.until(&silent, identity).await
     }
 
     /// Polls until `ask` returns a value. `silent` is the error message on timeout.
-    pub async fn until<T>(&self, silent: &str, ask: impl AsyncFn() -> Option<T>) -> Result<T> {
+    pub(crate) async fn until<T>(
+        &self,
+        silent: &str,
+        ask: impl AsyncFn() -> Option<T>,
+    ) -> Result<T> {
         let started = self.shared.now();
         loop {
             if let Some(answer) = ask().await {

@@ -25,7 +25,7 @@ pub(super) struct Load {
 
 impl Load {
     /// Starts the load in the directory `/work_dir`.
-    pub async fn start(
+    pub(crate) async fn start(
         settings: &Settings,
         application: Option<Application>,
         shared: &Arc<Shared>,
@@ -62,18 +62,18 @@ impl Load {
         })
     }
 
-    pub fn application(&self) -> Option<Arc<Driver>> {
+    pub(crate) fn application(&self) -> Option<Arc<Driver>> {
         self.application.as_ref().map(|one| one.driver.clone())
     }
 
-    pub fn mounts(&self) -> Vec<Supervised> {
+    pub(crate) fn mounts(&self) -> Vec<Supervised> {
         let own = self.mounted.iter().map(|(mount, _)| mount.supervised());
         own.chain(self.application.iter().map(|one| one.mount.clone()))
             .collect()
     }
 
     /// Ends the load without waiting for the cluster.
-    pub async fn abort(self) {
+    pub(crate) async fn abort(self) {
         self.clients.iter().for_each(JoinHandle::abort);
         // Dropping it waits for its processes.
         let _ = tokio::task::spawn_blocking(move || drop(self.application)).await;
@@ -85,7 +85,7 @@ impl Load {
     }
 
     /// Waits for the mount workload, and returns its failure.
-    pub async fn finish_mounted(&mut self) -> Result<Option<Loss>> {
+    pub(crate) async fn finish_mounted(&mut self) -> Result<Option<Loss>> {
         let Some((_mount, worker)) = self.mounted.take() else {
             return Ok(None);
         };
@@ -97,7 +97,7 @@ impl Load {
     }
 
     /// Waits for the application and its verification.
-    pub async fn finish_application(
+    pub(crate) async fn finish_application(
         &mut self,
         progress: &mut impl FnMut(&str),
     ) -> Result<Option<ApplicationReport>> {

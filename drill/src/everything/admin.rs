@@ -35,7 +35,7 @@ const OPERATIONS: &[(&str, usize, Operation)] = &[
 ];
 
 /// Performs a few random operations.
-pub async fn work(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn work(run: &Run<'_>) -> Result<()> {
     for _ in 0..STEPS {
         run.delay(PAUSE_MS).await;
         if let Some((name, operation)) = run.weighted(OPERATIONS) {
@@ -46,7 +46,7 @@ pub async fn work(run: &Run<'_>) -> Result<()> {
 }
 
 /// Runs and counts an operation, and ignores the failures that are expected.
-pub async fn attempt(
+pub(crate) async fn attempt(
     run: &Run<'_>,
     name: &'static str,
     operation: impl Future<Output = Result<bool>>,
@@ -64,7 +64,7 @@ pub async fn attempt(
 }
 
 /// Sets the replication factor of about half of the files.
-pub async fn set_replication(run: &Run<'_>, factor: u32) -> Result<bool> {
+pub(crate) async fn set_replication(run: &Run<'_>, factor: u32) -> Result<bool> {
     let mut files: Vec<_> = run.model.borrow().files.values().cloned().collect();
     files.retain(|file| !file.trashed && run.one_in(2));
     for file in &files {
@@ -147,7 +147,7 @@ async fn any_datanode(run: &Run<'_>) -> Result<NodeId> {
     Ok(node.node)
 }
 
-pub async fn drain(run: &Run<'_>) -> Result<bool> {
+pub(crate) async fn drain(run: &Run<'_>) -> Result<bool> {
     let node = any_datanode(run).await?;
     command(run, 0, Op::DrainDataNode { node }).await
 }

@@ -18,13 +18,13 @@ const LOSS_CHECKS: [&str; 3] = ["missing_blocks", "unreadable_ranges", "lost_dat
 
 /// A way to read files.
 #[derive(Clone, Copy)]
-pub enum Reader<'a> {
+pub(crate) enum Reader<'a> {
     Mount(&'a dyn Mount),
     Library(&'a Client),
 }
 
 impl Reader<'_> {
-    pub async fn read(self, path: &str, len: usize) -> io::Result<Vec<u8>> {
+    pub(crate) async fn read(self, path: &str, len: usize) -> io::Result<Vec<u8>> {
         let client = match self {
             Reader::Mount(mount) => return mount.read(path.to_owned(), len).await,
             Reader::Library(client) => client,
@@ -44,7 +44,11 @@ impl Reader<'_> {
 ///
 /// # Errors
 /// The result contradicts the model.
-pub async fn read(run: &Run<'_>, reader: Reader<'_>, file: &File) -> Result<io::Result<Match>> {
+pub(crate) async fn read(
+    run: &Run<'_>,
+    reader: Reader<'_>,
+    file: &File,
+) -> Result<io::Result<Match>> {
     // A rename in flight moves the file from the first path to the second, so this order cannot miss it.
     for path in &file.paths {
         let data = match reader.read(path, file.contents.read_len()).await {
@@ -68,7 +72,7 @@ pub async fn read(run: &Run<'_>, reader: Reader<'_>, file: &File) -> Result<io::
 }
 
 /// Adds the file's history and replicas to an error.
-pub async fn violation(run: &Run<'_>, file: &File, why: anyhow::Error) -> anyhow::Error {
+pub(crate) async fn violation(run: &Run<'_>, file: &File, why: anyhow::Error) -> anyhow::Error {
     let query = format!(
         "? r(Offset, Block, Generation, Length, Want, Replicas, Parts) :- Ino in {:?}, fileblock(Ino, Offset, Block),
             block(Block, _, Generation, _, Length, Want),
@@ -123,7 +127,7 @@ async fn is_intact(run: &Run<'_>, readers: &[Reader<'_>], file: &File) -> Result
 }
 
 /// Reads the files and snapshots of a model through a new client and the mounts. Returns those whose loss was reported.
-pub async fn verify(run: &Run<'_>, model: &Model) -> Result<Vec<u64>> {
+pub(crate) async fn verify(run: &Run<'_>, model: &Model) -> Result<Vec<u64>> {
     let client = run.connect("audit").await?;
     let sessions: Vec<_> = (0..CLIENTS)
         .filter_map(|client| run.session(client))
@@ -151,7 +155,7 @@ pub async fn verify(run: &Run<'_>, model: &Model) -> Result<Vec<u64>> {
 }
 
 /// Waits for the cluster to recover, verifies all files, and removes those that cannot be used any further.
-pub async fn after_round(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn after_round(run: &Run<'_>) -> Result<()> {
     run.wait_healthy().await?;
     let model = run.model.borrow().clone();
     let lost = verify(run, &model).await?;
@@ -175,7 +179,7 @@ pub async fn after_round(run: &Run<'_>) -> Result<()> {
 }
 
 /// Ends all drains and maintenances.
-pub async fn resume_datanodes(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn resume_datanodes(run: &Run<'_>) -> Result<()> {
     let resume = async || {
         let nodes: Vec<(u64,)> = run.query(0, "? r(Node) :- out_of_service(Node);").await?;
         for (node,) in nodes {
@@ -208,7 +212,7 @@ async fn check_writable(run: &Run<'_>) -> Result<()> {
 }
 
 /// Deletes the trash of all partitions permanently.
-pub async fn empty_trash(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn empty_trash(run: &Run<'_>) -> Result<()> {
     run.model.borrow_mut().files.retain(|_, file| !file.trashed);
     for partition in PARTITIONS {
         let empty = async || {
@@ -225,7 +229,7 @@ pub async fn empty_trash(run: &Run<'_>) -> Result<()> {
 }
 
 /// Checks that fsck finds the metadata consistent.
-pub async fn metadata(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn metadata(run: &Run<'_>) -> Result<()> {
     let mut errors = run
         .retry("run fsck", async || run.testbed.fsck().await)
         .await?;
@@ -238,7 +242,7 @@ pub async fn metadata(run: &Run<'_>) -> Result<()> {
 }
 
 /// Checks that the NameNodes of each partition have the same state.
-pub async fn digests(run: &Run<'_>) -> Result<Vec<Comparison>> {
+pub(crate) async fn digests(run: &Run<'_>) -> Result<Vec<Comparison>> {
     let mut all = Vec::new();
     for partition in PARTITIONS {
         let members = run.members(partition).into_iter();

@@ -65,15 +65,15 @@ impl Tree {
 
 /// What the consumer has saved.
 #[derive(Clone, Default)]
-pub struct Saved {
+pub(crate) struct Saved {
     tree: Tree,
     start: ChangeStart,
 }
 
-pub type Consumer = RefCell<Saved>;
+pub(crate) type Consumer = RefCell<Saved>;
 
 /// Starts the log, which then has the whole history of the tree.
-pub async fn enable(run: &Run<'_>, consumer: &Consumer) -> Result<()> {
+pub(crate) async fn enable(run: &Run<'_>, consumer: &Consumer) -> Result<()> {
     let op = Op::SetChangeLog {
         enabled: true,
         keep_ns: 365 * 86_400_000_000_000,
@@ -127,7 +127,7 @@ async fn consume(run: &Run<'_>, consumer: &Consumer) -> Result<Result<bool, boom
 }
 
 /// Consumes changes during a fault. It ends only with an error.
-pub async fn follow(run: &Run<'_>, consumer: &Consumer) -> anyhow::Error {
+pub(crate) async fn follow(run: &Run<'_>, consumer: &Consumer) -> anyhow::Error {
     loop {
         match consume(run, consumer).await {
             Ok(Ok(true)) => {}
@@ -152,7 +152,7 @@ async fn list(run: &Run<'_>) -> Result<Tree> {
 }
 
 /// Checks that the consumer gets the present tree from the log. After a restore, it must be refused instead.
-pub async fn verify(run: &Run<'_>, consumer: &Consumer, was_restored: bool) -> Result<()> {
+pub(crate) async fn verify(run: &Run<'_>, consumer: &Consumer, was_restored: bool) -> Result<()> {
     let catch_up = async || loop {
         match consume(run, consumer).await {
             Ok(Ok(false)) => {}

@@ -141,7 +141,7 @@ async fn start_on(run: &Run<'_>, node: Node, disk: &'static str) -> Result<()> {
 
 /// A DataNode dies for good. The administrator lowers replication factors before the NameNodes declare it dead, and
 /// later replaces it.
-pub async fn lose(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn lose(run: &Run<'_>) -> Result<()> {
     let node = run.any_datanode();
     work(run).await?;
     verify(run).await?;
@@ -173,7 +173,7 @@ pub async fn lose(run: &Run<'_>) -> Result<()> {
 }
 
 /// A DataNode goes back to a snapshot that was taken while it ran.
-pub async fn roll_back(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn roll_back(run: &Run<'_>) -> Result<()> {
     let node = run.any_datanode();
     let saved = snapshot(run, node, "snapshot").await?;
     verify(run).await?;
@@ -187,7 +187,7 @@ pub async fn roll_back(run: &Run<'_>) -> Result<()> {
 
 /// A DataNode runs on an outdated copy of its disk for over a minute, and then on the original again. Only data that it
 /// alone received in between may be lost.
-pub async fn run_on_outdated_copy(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn run_on_outdated_copy(run: &Run<'_>) -> Result<()> {
     let node = run.any_datanode();
     let saved = snapshot(run, node, "snapshot").await?;
     verify(run).await?;

@@ -11,9 +11,9 @@ use anyhow::{Context, Result};
 use futures_util::future::{try_join, try_join_all};
 
 /// The name and code of a fault.
-pub type Fault = (&'static str, for<'a> fn(&'a Run<'a>) -> Task<'a, ()>);
+pub(crate) type Fault = (&'static str, for<'a> fn(&'a Run<'a>) -> Task<'a, ()>);
 
-pub const FAULTS: &[Fault] = &[
+pub(crate) const FAULTS: &[Fault] = &[
     ("crash-namenode", |run| Box::pin(crash_namenode(run))),
     ("crash-datanode", |run| {
         Box::pin(crash(run, vec![run.any_datanode()]))
@@ -37,12 +37,12 @@ pub const FAULTS: &[Fault] = &[
 ];
 
 /// The faults that need real mounts.
-pub const MOUNT_FAULTS: &[Fault] = &[("kill-mount", |run| {
+pub(crate) const MOUNT_FAULTS: &[Fault] = &[("kill-mount", |run| {
     Box::pin(during_work(run, kill_workers(run)))
 })];
 
 /// The faults that need a host for each node.
-pub const PARTIAL_FAULTS: &[Fault] = &[
+pub(crate) const PARTIAL_FAULTS: &[Fault] = &[
     ("hang-disk", |run| {
         Box::pin(fail_partially(run, PartialFault::HungDisk))
     }),

@@ -15,7 +15,7 @@ fn blocking<T: Send + 'static>(
     Box::pin(async { tokio::task::spawn_blocking(call).await? })
 }
 
-pub struct Fuse {
+pub(crate) struct Fuse {
     pub process: mounted::Mount,
     pub place: PathBuf,
 }

@@ -101,7 +101,7 @@ async fn write_log(run: &Run<'_>, mut probe: Probe, dir: &str, is_over: &Cell<bo
     Ok(())
 }
 
-pub async fn restart(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn restart(run: &Run<'_>) -> Result<()> {
     let gateways = || (0..GATEWAYS).map(Node::Gateway);
     let credential = root_login(run).await?;
     try_join_all(gateways().map(|node| run.start(node))).await?;

@@ -6,7 +6,7 @@ use crate::identify;
 use anyhow::{Context, Result, ensure};
 use boomfs_client::{Identity, NodeId};
 
-pub async fn identity(run: &Run<'_>, node: Node) -> Result<Identity> {
+pub(crate) async fn identity(run: &Run<'_>, node: Node) -> Result<Identity> {
     let addr = run.testbed.addr(node);
     let ask = async || {
         identify::identity(&run.io, &addr)
@@ -17,7 +17,7 @@ pub async fn identity(run: &Run<'_>, node: Node) -> Result<Identity> {
 }
 
 /// Adds NameNodes until the partition has `count`.
-pub async fn grow(run: &Run<'_>, partition: u32, count: usize) -> Result<()> {
+pub(crate) async fn grow(run: &Run<'_>, partition: u32, count: usize) -> Result<()> {
     for slot in 0..NAMENODES {
         let (node, members) = (Node::NameNode { partition, slot }, run.members(partition));
         if members.len() < count && !members.contains(&node) {
@@ -28,7 +28,7 @@ pub async fn grow(run: &Run<'_>, partition: u32, count: usize) -> Result<()> {
 }
 
 /// Adds a NameNode, removes one, or replaces one that has lost its disk.
-pub async fn change(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn change(run: &Run<'_>) -> Result<()> {
     let partition = run.any_partition();
     let members = run.members(partition);
     if members.len() == 1 || members.len() < NAMENODES && run.one_in(2) {

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 /// The bytes of a cell. A cell lies within one chunk of a block, so a crash cannot tear it.
-pub const CELL: usize = 512;
+pub(crate) const CELL: usize = 512;
 
 /// The contents of the cells `range` after the write `stamp`.
-pub fn encode(stamp: u64, range: Range<usize>) -> Vec<u8> {
+pub(crate) fn encode(stamp: u64, range: Range<usize>) -> Vec<u8> {
     let cell = |index: usize| [stamp.to_le_bytes(), (index as u64).to_le_bytes()].concat();
     let cells: Vec<_> = range.map(|index| cell(index).repeat(CELL / 16)).collect();
     cells.concat()
@@ -20,7 +20,7 @@ pub fn encode(stamp: u64, range: Range<usize>) -> Vec<u8> {
 
 /// The acknowledged contents of a file.
 #[derive(Clone, Debug, Default)]
-pub struct Contents {
+pub(crate) struct Contents {
     /// The stamps that each synced cell may have. Nothing is promised about later cells.
     cells: Vec<Vec<u64>>,
     /// The most cells that the file may have.
@@ -29,7 +29,7 @@ pub struct Contents {
 
 /// A read that returned no wrong data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Match {
+pub(crate) enum Match {
     Complete,
     /// The file ends after this many bytes, before the end of its synced data.
     Short(usize),
@@ -37,21 +37,21 @@ pub enum Match {
 
 impl Contents {
     /// The number of synced cells.
-    pub fn synced(&self) -> usize {
+    pub(crate) fn synced(&self) -> usize {
         self.cells.len()
     }
 
     /// Whether every change was acknowledged or has been superseded.
-    pub fn is_certain(&self) -> bool {
+    pub(crate) fn is_certain(&self) -> bool {
         self.max_len == self.cells.len() && self.cells.iter().all(|stamps| stamps.len() == 1)
     }
 
     /// The bytes to read for [`Contents::check`]. Unsynced data is left out, because it may be unreadable.
-    pub fn read_len(&self) -> usize {
+    pub(crate) fn read_len(&self) -> usize {
         self.cells.len() * CELL + usize::from(self.max_len == self.cells.len())
     }
 
-    pub fn begin_write(&mut self, stamp: u64, range: Range<usize>) {
+    pub(crate) fn begin_write(&mut self, stamp: u64, range: Range<usize>) {
         self.max_len = self.max_len.max(range.end);
         for stamps in self.cells.iter_mut().take(range.end).skip(range.start) {
             stamps.push(stamp);
@@ -59,7 +59,7 @@ impl Contents {
     }
 
     /// `range` must start at or before the end of the synced cells.
-    pub fn acknowledge_write(&mut self, stamp: u64, range: Range<usize>) {
+    pub(crate) fn acknowledge_write(&mut self, stamp: u64, range: Range<usize>) {
         self.max_len = self.max_len.max(range.end);
         self.cells
             .resize(self.cells.len().max(range.end), Vec::new());
@@ -68,17 +68,17 @@ impl Contents {
         }
     }
 
-    pub fn begin_truncate(&mut self, len: usize) {
+    pub(crate) fn begin_truncate(&mut self, len: usize) {
         self.cells.truncate(len);
     }
 
-    pub fn acknowledge_truncate(&mut self, len: usize) {
+    pub(crate) fn acknowledge_truncate(&mut self, len: usize) {
         self.cells.truncate(len);
         self.max_len = len;
     }
 
     /// Also allows what any write between this state and `later` may have left. `stamps` includes those of the writes.
-    pub fn allow_until(&mut self, later: &Contents, stamps: RangeInclusive<u64>) {
+    pub(crate) fn allow_until(&mut self, later: &Contents, stamps: RangeInclusive<u64>) {
         self.max_len = self.max_len.max(later.max_len);
         for allowed in &mut self.cells {
             allowed.extend(stamps.clone());
@@ -86,7 +86,7 @@ impl Contents {
     }
 
     /// Also allows the contents of another file, which is about to replace these.
-    pub fn begin_restore(&mut self, source: &Contents) {
+    pub(crate) fn begin_restore(&mut self, source: &Contents) {
         self.cells.truncate(source.cells.len());
         self.max_len = self.max_len.max(source.max_len);
         for (allowed, more) in self.cells.iter_mut().zip(&source.cells) {
@@ -95,7 +95,7 @@ impl Contents {
     }
 
     /// The bytes to read for [`Contents::pin`].
-    pub fn max_bytes(&self) -> usize {
+    pub(crate) fn max_bytes(&self) -> usize {
         self.max_len * CELL
     }
 
@@ -103,7 +103,7 @@ impl Contents {
     ///
     /// # Errors
     /// The data was not allowed before.
-    pub fn pin(&mut self, data: &[u8]) -> Result<()> {
+    pub(crate) fn pin(&mut self, data: &[u8]) -> Result<()> {
         let synced = data
             .get(..self.cells.len() * CELL)
             .context("the file is too short")?;
@@ -121,7 +121,7 @@ impl Contents {
     ///
     /// # Errors
     /// The data is wrong or outdated.
-    pub fn check(&self, data: &[u8]) -> Result<Match> {
+    pub(crate) fn check(&self, data: &[u8]) -> Result<Match> {
         let synced = self.cells.len() * CELL;
         ensure!(
             data.len() <= synced,
@@ -150,7 +150,7 @@ impl Contents {
 
 /// A file whose creation was acknowledged.
 #[derive(Clone, Debug, Default)]
-pub struct File {
+pub(crate) struct File {
     /// Its path, followed by the target of a rename that was not acknowledged.
     pub paths: Vec<String>,
     /// Its inode, followed by that of a replacement that was not acknowledged.
@@ -171,14 +171,14 @@ pub struct File {
 }
 
 impl File {
-    pub fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         self.paths.first().cloned().unwrap_or_default()
     }
 }
 
 /// A snapshot whose creation was acknowledged.
 #[derive(Clone, Debug)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     pub dir: &'static str,
     /// The files that it must have, with their paths in it. The keys and inodes are those of the live files.
     pub files: BTreeMap<u64, File>,
@@ -186,7 +186,7 @@ pub struct Snapshot {
 
 /// All files, by the stamp of their first write.
 #[derive(Clone, Debug, Default)]
-pub struct Model {
+pub(crate) struct Model {
     pub files: BTreeMap<u64, File>,
     /// By the stamp in their names.
     pub snapshots: BTreeMap<u64, Snapshot>,
@@ -198,7 +198,7 @@ pub struct Model {
 
 impl Model {
     /// A number that is higher than all earlier ones.
-    pub fn stamp(&mut self) -> u64 {
+    pub(crate) fn stamp(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
@@ -210,7 +210,7 @@ impl Model {
     }
 
     /// Takes the state of the paths that match `taken` from another model.
-    pub fn adopt(&mut self, mut other: Model, taken: impl Fn(&str) -> bool) {
+    pub(crate) fn adopt(&mut self, mut other: Model, taken: impl Fn(&str) -> bool) {
         self.files.retain(|_, file| !taken(&file.path()));
         other.files.retain(|_, file| taken(&file.path()));
         self.files.extend(other.files);
@@ -222,7 +222,7 @@ impl Model {
     /// The state after the metadata of the paths that match `restored` has gone back to the time of `backup`. A file
     /// then has its earlier name and length, and its latest data. Nothing is promised for a file or snapshot whose
     /// blocks may have been freed since, or for the restored trash.
-    pub fn rolled_back(&self, backup: &Model, restored: impl Fn(&str) -> bool) -> Model {
+    pub(crate) fn rolled_back(&self, backup: &Model, restored: impl Fn(&str) -> bool) -> Model {
         let mut snapshots = self.snapshots.clone();
         snapshots.retain(|stamp, one| !restored(one.dir) || backup.snapshots.contains_key(stamp));
         let after_restore = |(id, file): (&u64, &File)| {

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// Timeout for a node to start, and for a command.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub struct Processes {
+pub(crate) struct Processes {
     plan: Plan,
     progress: Box<dyn Fn(&str)>,
     /// The operations of the drill, and what each server wrote to stderr.
@@ -92,7 +92,7 @@ fn wait_stopped(pid: u32) -> Result<()> {
 }
 
 impl Processes {
-    pub fn new(
+    pub(crate) fn new(
         plan: &Plan,
         testbed: Option<Links>,
         progress: Box<dyn Fn(&str)>,

@@ -81,7 +81,7 @@ async fn finish(run: &Run<'_>, partition: u32, namenodes: usize) -> Result<()> {
 }
 
 /// Restores a backup that lacks the latest changes, and accepts their loss.
-pub async fn accept_backup(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn accept_backup(run: &Run<'_>) -> Result<()> {
     let partition = run.any_partition();
     let namenodes = run.members(partition).len();
     let older = back_up(run, partition, "older").await?;
@@ -92,7 +92,7 @@ pub async fn accept_backup(run: &Run<'_>) -> Result<()> {
 }
 
 /// Reviews an older backup, and then restores a later one instead. Nothing may be lost.
-pub async fn change_backup(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn change_backup(run: &Run<'_>) -> Result<()> {
     let partition = run.any_partition();
     let namenodes = run.members(partition).len();
     let older = back_up(run, partition, "older").await?;

@@ -12,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-pub const CLIENTS: usize = 3;
-pub const DATANODES: usize = 4;
-pub const GATEWAYS: usize = 2;
-pub const PARTITIONS: [u32; 2] = [0, 1];
+pub(crate) const CLIENTS: usize = 3;
+pub(crate) const DATANODES: usize = 4;
+pub(crate) const GATEWAYS: usize = 2;
+pub(crate) const PARTITIONS: [u32; 2] = [0, 1];
 /// The directory with a quota.
-pub const QUOTA_DIR: &str = "/quota";
+pub(crate) const QUOTA_DIR: &str = "/quota";
 /// The directory of partition 1.
-pub const PARTITION_DIR: &str = "/partition";
+pub(crate) const PARTITION_DIR: &str = "/partition";
 /// The directories under which clients work.
-pub const TOP_DIRS: [&str; 3] = ["/plain", QUOTA_DIR, PARTITION_DIR];
-pub const ADMIN: Caller = Caller {
+pub(crate) const TOP_DIRS: [&str; 3] = ["/plain", QUOTA_DIR, PARTITION_DIR];
+pub(crate) const ADMIN: Caller = Caller {
     uid: 0,
     gid: 0,
     groups: Vec::new(),
@@ -33,7 +33,7 @@ const RECOVERY: Duration = Duration::from_secs(150);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(2);
 
-pub fn at(path: &str) -> At {
+pub(crate) fn at(path: &str) -> At {
     let names = path.split('/').filter(|name| !name.is_empty());
     At {
         base: Ino::ROOT,
@@ -41,23 +41,23 @@ pub fn at(path: &str) -> At {
     }
 }
 
-pub fn partition_of(file: &File) -> u32 {
+pub(crate) fn partition_of(file: &File) -> u32 {
     partition_at(&file.path())
 }
 
-pub fn partition_at(path: &str) -> u32 {
+pub(crate) fn partition_at(path: &str) -> u32 {
     u32::from(path.starts_with(PARTITION_DIR))
 }
 
 /// A mounted client.
-pub struct Session {
+pub(crate) struct Session {
     /// The file that it keeps open between operations, by its key in the model.
     pub held: RefCell<Option<(u64, Box<dyn OpenFile>)>>,
     pub mount: Rc<dyn Mount>,
 }
 
 #[derive(Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     pub faults: BTreeMap<&'static str, u64>,
     pub operations: BTreeMap<&'static str, u64>,
     pub errors: u64,
@@ -66,7 +66,7 @@ pub struct Counts {
 }
 
 /// All parts of a run are futures of one task, so no borrow of a cell may span an `await`.
-pub struct Run<'a> {
+pub(crate) struct Run<'a> {
     pub testbed: &'a dyn Testbed,
     pub io: Io,
     pub model: RefCell<Model>,
@@ -81,7 +81,7 @@ pub struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(testbed: &'a dyn Testbed, io: Io, seed: u64, admin: Client) -> Run<'a> {
+    pub(crate) fn new(testbed: &'a dyn Testbed, io: Io, seed: u64, admin: Client) -> Run<'a> {
         Run {
             testbed,
             io,
@@ -96,20 +96,20 @@ impl<'a> Run<'a> {
     }
 
     /// A random number below `limit`, or 0.
-    pub fn below(&self, limit: usize) -> usize {
+    pub(crate) fn below(&self, limit: usize) -> usize {
         self.random.below(limit as u64) as usize
     }
 
-    pub fn one_in(&self, cases: usize) -> bool {
+    pub(crate) fn one_in(&self, cases: usize) -> bool {
         self.below(cases) == 0
     }
 
-    pub fn pick<T: Clone>(&self, all: &[T]) -> Option<T> {
+    pub(crate) fn pick<T: Clone>(&self, all: &[T]) -> Option<T> {
         all.get(self.below(all.len())).cloned()
     }
 
     /// A random row of a table whose rows are a name, a weight and an action.
-    pub fn weighted<T: Copy>(
+    pub(crate) fn weighted<T: Copy>(
         &self,
         table: &[(&'static str, usize, T)],
     ) -> Option<(&'static str, T)> {
@@ -117,26 +117,30 @@ impl<'a> Run<'a> {
         self.pick(&table.iter().flat_map(repeated).collect::<Vec<_>>())
     }
 
-    pub fn any_datanode(&self) -> Node {
+    pub(crate) fn any_datanode(&self) -> Node {
         Node::DataNode(self.below(DATANODES))
     }
 
-    pub fn any_partition(&self) -> u32 {
+    pub(crate) fn any_partition(&self) -> u32 {
         self.pick(&PARTITIONS).unwrap_or_default()
     }
 
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         Duration::from_nanos(self.io.mono_ns())
     }
 
     /// Sleeps for a random time of up to `max_ms`.
-    pub async fn delay(&self, max_ms: usize) {
+    pub(crate) async fn delay(&self, max_ms: usize) {
         let ms = self.below(max_ms + 1) as u64;
         self.io.sleep(Duration::from_millis(ms)).await;
     }
 
     /// Repeats `attempt` until it succeeds, for as long as a recovery may take.
-    pub async fn retry<T>(&self, what: &str, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    pub(crate) async fn retry<T>(
+        &self,
+        what: &str,
+        attempt: impl AsyncFn() -> Result<T>,
+    ) -> Result<T> {
         let (started, mut pause) = (self.now(), FIRST_RETRY);
         loop {
             match attempt().await {
@@ -152,7 +156,7 @@ impl<'a> Run<'a> {
     }
 
     /// Counts and logs the outcome of an operation.
-    pub fn count(&self, who: &str, name: &'static str, error: Option<String>) {
+    pub(crate) fn count(&self, who: &str, name: &'static str, error: Option<String>) {
         let mut counts = self.counts.borrow_mut();
         match error {
             None => *counts.operations.entry(name).or_default() += 1,
@@ -163,25 +167,29 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub fn admin(&self) -> Client {
+    pub(crate) fn admin(&self) -> Client {
         self.admin.borrow().clone()
     }
 
     /// A client without caches.
-    pub async fn connect(&self, name: &str) -> Result<Client> {
+    pub(crate) async fn connect(&self, name: &str) -> Result<Client> {
         let config = Config::new(root_addrs(self.testbed), name);
         let connect = async || Ok(Client::connect(self.io.clone(), config.clone()).await?);
         self.retry("connect", connect).await
     }
 
     /// Replaces the administrator's client, whose sessions a restore has ended.
-    pub async fn reconnect_admin(&self) -> Result<()> {
+    pub(crate) async fn reconnect_admin(&self) -> Result<()> {
         self.admin.replace(self.connect("admin").await?);
         Ok(())
     }
 
     /// The rows of a query in one partition.
-    pub async fn query<T: DeserializeOwned>(&self, partition: u32, text: &str) -> Result<Vec<T>> {
+    pub(crate) async fn query<T: DeserializeOwned>(
+        &self,
+        partition: u32,
+        text: &str,
+    ) -> Result<Vec<T>> {
         let ask = async || {
             Ok(self
                 .admin()
@@ -197,7 +205,7 @@ impl<'a> Run<'a> {
         rows.iter().map(parse).collect()
     }
 
-    pub async fn datanode_id(&self, node: Node) -> Result<NodeId> {
+    pub(crate) async fn datanode_id(&self, node: Node) -> Result<NodeId> {
         let (addr, status) = (self.testbed.addr(node), self.admin().status().await?);
         let found = status.nodes.iter().find(|found| found.addr == addr);
         Ok(found
@@ -205,7 +213,7 @@ impl<'a> Run<'a> {
             .node)
     }
 
-    pub fn members(&self, of: u32) -> Vec<Node> {
+    pub(crate) fn members(&self, of: u32) -> Vec<Node> {
         let is_member =
             |node: &Node| matches!(node, Node::NameNode { partition, .. } if *partition == of);
         self.namenodes
@@ -216,7 +224,7 @@ impl<'a> Run<'a> {
             .collect()
     }
 
-    pub async fn start(&self, node: Node) -> Result<()> {
+    pub(crate) async fn start(&self, node: Node) -> Result<()> {
         self.testbed.tell(&format!("  start {node}"));
         let mut others = match node {
             Node::NameNode { partition, .. } => self.members(partition),
@@ -228,13 +236,13 @@ impl<'a> Run<'a> {
         started.with_context(|| format!("cannot start {node}"))
     }
 
-    pub async fn crash(&self, node: Node) -> Result<()> {
+    pub(crate) async fn crash(&self, node: Node) -> Result<()> {
         self.testbed.tell(&format!("  crash {node}"));
         self.testbed.crash(node).await
     }
 
     /// Waits until every partition has heard from all its nodes.
-    pub async fn wait_healthy(&self) -> Result<()> {
+    pub(crate) async fn wait_healthy(&self) -> Result<()> {
         for partition in PARTITIONS {
             let check = async || {
                 let status = self.admin().select(partition).await?.status().await?;
@@ -259,7 +267,7 @@ impl<'a> Run<'a> {
     }
 
     /// Mounts a client. Every second one uses `delegate=all`.
-    pub async fn mount(&self, client: usize) -> Result<()> {
+    pub(crate) async fn mount(&self, client: usize) -> Result<()> {
         let mount = async || self.testbed.mount(client, client.is_multiple_of(2)).await;
         let session = Session {
             mount: self.retry("mount", mount).await?,
@@ -269,11 +277,11 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    pub fn session(&self, client: usize) -> Option<Rc<Session>> {
+    pub(crate) fn session(&self, client: usize) -> Option<Rc<Session>> {
         self.sessions.borrow().get(&client).cloned()
     }
 
-    pub fn crash_client(&self, client: usize) {
+    pub(crate) fn crash_client(&self, client: usize) {
         self.testbed.tell(&format!("  crash client {client}"));
         if let Some(session) = self.sessions.borrow_mut().remove(&client) {
             session.mount.crash();
@@ -281,7 +289,7 @@ impl<'a> Run<'a> {
     }
 
     /// Records a change of a file in the model and in its history.
-    pub fn update(&self, id: u64, what: &str, change: impl FnOnce(&mut File)) {
+    pub(crate) fn update(&self, id: u64, what: &str, change: impl FnOnce(&mut File)) {
         let mut model = self.model.borrow_mut();
         let stamp = model.stamp();
         if let Some(file) = model.files.get_mut(&id) {
@@ -293,7 +301,7 @@ impl<'a> Run<'a> {
     }
 
     /// Reserves a random file that matches `fits` for one operation.
-    pub fn reserve(&self, fits: impl Fn(u64, &File) -> bool) -> Option<Reserved<'_>> {
+    pub(crate) fn reserve(&self, fits: impl Fn(u64, &File) -> bool) -> Option<Reserved<'_>> {
         let (model, mut busy) = (self.model.borrow(), self.busy.borrow_mut());
         let free = |(id, file): &(&u64, &File)| !busy.contains(id) && fits(**id, file);
         let (id, file) = self.pick(&model.files.iter().filter(free).collect::<Vec<_>>())?;
@@ -307,7 +315,7 @@ impl<'a> Run<'a> {
 }
 
 /// Exclusive use of a file, so that the model knows the order of its operations.
-pub struct Reserved<'a> {
+pub(crate) struct Reserved<'a> {
     busy: &'a RefCell<BTreeSet<u64>>,
     pub id: u64,
     /// Its state when it was reserved.

@@ -42,7 +42,7 @@ fn expected(dir: &'static str, name: &str, before: &Model, after: &Model) -> Sna
 }
 
 /// Takes a snapshot and reads it. From then on, its files must stay as they were read, with their unsynced data.
-pub async fn take(run: &Run<'_>) -> Result<bool> {
+pub(crate) async fn take(run: &Run<'_>) -> Result<bool> {
     if run.model.borrow().snapshots.len() >= MAX_SNAPSHOTS {
         let oldest = run.model.borrow().snapshots.keys().next().copied();
         delete_one(run, oldest).await?;
@@ -80,7 +80,7 @@ pub async fn take(run: &Run<'_>) -> Result<bool> {
 }
 
 /// Returns a file to its contents in a snapshot.
-pub async fn restore(run: &Run<'_>) -> Result<bool> {
+pub(crate) async fn restore(run: &Run<'_>) -> Result<bool> {
     let all = Vec::from_iter(run.model.borrow().snapshots.values().cloned());
     let Some(snapshot) = run.pick(&all) else {
         return Ok(false);
@@ -114,7 +114,7 @@ pub async fn restore(run: &Run<'_>) -> Result<bool> {
 }
 
 /// Deletes any snapshot.
-pub async fn delete(run: &Run<'_>) -> Result<bool> {
+pub(crate) async fn delete(run: &Run<'_>) -> Result<bool> {
     let all = Vec::from_iter(run.model.borrow().snapshots.keys().copied());
     delete_one(run, run.pick(&all)).await
 }
@@ -133,7 +133,7 @@ async fn delete_one(run: &Run<'_>, stamp: Option<u64>) -> Result<bool> {
 }
 
 /// Deletes all snapshots, also those that the model lacks, and checks that only blocks of files remain.
-pub async fn delete_all(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn delete_all(run: &Run<'_>) -> Result<()> {
     run.model.borrow_mut().snapshots.clear();
     for partition in PARTITIONS {
         let purged = async || {

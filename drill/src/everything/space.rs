@@ -26,7 +26,7 @@ const HELD: &str = "stored(Block, Want * ((Length + 4KB - 1) / 4KB + 1) * 4KB) :
     ? r(Bytes) :- Bytes := sum<Each> { stored(_, Each) };";
 
 /// Waits until the DataNodes store no more than the files and snapshots hold.
-pub async fn check_no_leak(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn check_no_leak(run: &Run<'_>) -> Result<()> {
     let check = async || {
         let mut held = 0;
         for partition in PARTITIONS {
@@ -214,7 +214,7 @@ impl<'a> Archive<'a> {
     }
 }
 
-pub async fn nearly_full(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn nearly_full(run: &Run<'_>) -> Result<()> {
     audit::resume_datanodes(run).await?;
     // The model does not expect the trash to give way to writers.
     audit::empty_trash(run).await?;

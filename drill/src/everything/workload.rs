@@ -16,7 +16,7 @@ const STEPS: usize = 12;
 /// The longest pause before an operation.
 const PAUSE_MS: usize = 100;
 /// The usual duration of [`work`].
-pub const WORK_MS: usize = STEPS * PAUSE_MS / 2;
+pub(crate) const WORK_MS: usize = STEPS * PAUSE_MS / 2;
 /// A client that a fault has held up for this long starts no further operation.
 const TIME_LIMIT: Duration = Duration::from_secs(8);
 /// No file is created while there are this many.
@@ -42,19 +42,19 @@ const OPERATIONS: &[(&str, usize, Operation)] = &[
 ];
 
 /// Lets all clients and the administrator work for a moment.
-pub async fn work(run: &Run<'_>) -> Result<()> {
+pub(crate) async fn work(run: &Run<'_>) -> Result<()> {
     work_without(run, None).await
 }
 
 /// Like [`work`], but leaves out one client.
-pub async fn work_without(run: &Run<'_>, absent: Option<usize>) -> Result<()> {
+pub(crate) async fn work_without(run: &Run<'_>, absent: Option<usize>) -> Result<()> {
     let present = (0..CLIENTS).filter(|client| Some(*client) != absent);
     let clients = try_join_all(present.map(|client| work_as(run, client)));
     try_join(clients, admin::work(run)).await.map(drop)
 }
 
 /// Performs a series of operations as one client.
-pub async fn work_as(run: &Run<'_>, client: usize) -> Result<()> {
+pub(crate) async fn work_as(run: &Run<'_>, client: usize) -> Result<()> {
     let Some(session) = run.session(client) else {
         return Ok(());
     };

@@ -18,12 +18,12 @@ const MAX_QUEUED_PACKETS: u32 = 1 << 16;
 
 /// Holds back what the namespace's firewall sends to queue 0, until this is dropped.
 #[derive(Debug)]
-pub struct Delay {
+pub(crate) struct Delay {
     _alive: Sender<()>,
 }
 
 impl Delay {
-    pub fn start(namespace: &Path, delay: Duration) -> Result<Delay> {
+    pub(crate) fn start(namespace: &Path, delay: Duration) -> Result<Delay> {
         // A socket stays in the namespace of the thread that opened it.
         let opened = thread::scope(|scope| scope.spawn(|| open(namespace)).join());
         let queue = opened

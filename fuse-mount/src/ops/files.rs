@@ -692,7 +692,7 @@ impl State {
     }
 
     /// Closes the writer and unregisters the open.
-    pub(crate) async fn end_open(&self, file: &OpenFile) {
+    async fn end_open(&self, file: &OpenFile) {
         self.note_cached_reads(file);
         let closing = file.take_closing();
         if let Some(writer) = file.writer.get() {

@@ -10,14 +10,14 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The bytes per checksum in the checksum of a file: the default of HDFS, so that they compare equal.
-pub const CHUNK: usize = 512;
+pub(crate) const CHUNK: usize = 512;
 /// The largest packet, as in HDFS.
 const PACKET: usize = 16 << 20;
 /// The largest message outside packets.
 const MESSAGE: usize = 64 << 10;
 
 /// The checksum that clients are told to write with.
-pub const CRC32C: Checksum = Checksum {
+pub(crate) const CRC32C: Checksum = Checksum {
     kind: checksum::CRC32C,
     chunk: CHUNK as u32,
 };
@@ -27,12 +27,12 @@ fn malformed(why: impl ToString) -> io::Error {
 }
 
 impl Checksum {
-    pub fn is_supported(&self) -> bool {
+    pub(crate) fn is_supported(&self) -> bool {
         self.chunk > 0 && (checksum::NONE..=checksum::CRC32C).contains(&self.kind)
     }
 
     /// Appends the checksums of `data`.
-    pub fn compute(&self, data: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn compute(&self, data: &[u8], out: &mut Vec<u8>) {
         let crc = match self.kind {
             checksum::CRC32 => crc32fast::hash,
             checksum::CRC32C => crc32c::crc32c,
@@ -45,14 +45,14 @@ impl Checksum {
     }
 }
 
-pub struct Packet {
+pub(crate) struct Packet {
     pub header: PacketHeader,
     checksums: Bytes,
     pub data: Bytes,
 }
 
 impl Packet {
-    pub async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Packet> {
+    pub(crate) async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Packet> {
         let length = input.read_u32().await? as usize;
         let header_length = usize::from(input.read_u16().await?);
         if !(4..=PACKET).contains(&length) {
@@ -81,7 +81,7 @@ impl Packet {
         })
     }
 
-    pub fn is_intact(&self, checksum: &Checksum) -> bool {
+    pub(crate) fn is_intact(&self, checksum: &Checksum) -> bool {
         let mut computed = Vec::new();
         checksum.compute(&self.data, &mut computed);
         computed == self.checksums
@@ -90,7 +90,12 @@ impl Packet {
 
 /// Everything of a packet that precedes `data`. This sets the header's length. `known` has the checksums of the
 /// first chunks.
-pub fn prefix(header: PacketHeader, checksum: &Checksum, known: &[u32], data: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix(
+    header: PacketHeader,
+    checksum: &Checksum,
+    known: &[u32],
+    data: &[u8],
+) -> Vec<u8> {
     let header = PacketHeader {
         length: data.len() as i32,
         ..header
@@ -108,7 +113,7 @@ pub fn prefix(header: PacketHeader, checksum: &Checksum, known: &[u32], data: &[
 }
 
 /// Reads a message that starts with its varint length.
-pub async fn read_delimited<M: Message + Default>(
+pub(crate) async fn read_delimited<M: Message + Default>(
     input: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<M> {
     let mut length = 0;

@@ -30,7 +30,7 @@ const STALLED_INTERVALS: u32 = 9;
 
 impl WriteBlock {
     /// A client that recovers a pipeline names the new epoch beside the block's old one.
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.new_generation.max(self.header.base.block.generation)
     }
 }

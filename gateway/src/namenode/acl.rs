@@ -21,7 +21,7 @@ type Entries = BTreeMap<Key, u32>;
 const REQUIRED: [Key; 3] = [(USER, None), (GROUP, None), (OTHER, None)];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// Replaces the scopes that have entries in the request.
     Set,
     Modify,
@@ -99,7 +99,7 @@ async fn load(call: &Call<'_>, path: &str, attr: &Attr) -> Result<[Entries; 2]> 
     Ok(scopes)
 }
 
-pub async fn status(call: &Call<'_>, Text { text: path }: &Text) -> Result<AclReply> {
+pub(crate) async fn status(call: &Call<'_>, Text { text: path }: &Text) -> Result<AclReply> {
     let (attr, accounts) = (call.resolve(path).await?, &call.context.accounts);
     let [mut access, default] = load(call, path, &attr).await?;
     // The permission shows the other access entries.
@@ -204,7 +204,7 @@ fn edit(
     Ok(new)
 }
 
-pub async fn change(call: &Call<'_>, request: &ChangeAcl, change: Change) -> Result<()> {
+pub(crate) async fn change(call: &Call<'_>, request: &ChangeAcl, change: Change) -> Result<()> {
     let path = &request.path;
     let Some(attr) = call.resolve_changed(path).await? else {
         return Ok(());

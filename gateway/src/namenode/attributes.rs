@@ -36,7 +36,7 @@ async fn set(call: &Call<'_>, path: &str, change: impl FnOnce(&Attr) -> SetAttr)
 }
 
 /// A directory keeps its setgid bit, which HDFS clients can neither see nor set.
-pub async fn set_permission(call: &Call<'_>, request: &SetPermission) -> Result<()> {
+pub(crate) async fn set_permission(call: &Call<'_>, request: &SetPermission) -> Result<()> {
     set(call, &request.path, |attr| {
         let kept = if attr.kind == Kind::Dir {
             attr.mode & SET_GID
@@ -51,7 +51,7 @@ pub async fn set_permission(call: &Call<'_>, request: &SetPermission) -> Result<
     .await
 }
 
-pub async fn set_owner(call: &Call<'_>, request: &SetOwner) -> Result<()> {
+pub(crate) async fn set_owner(call: &Call<'_>, request: &SetOwner) -> Result<()> {
     let mut change = SetAttr::default();
     if !request.user.is_empty() {
         change.uid = Some(call.context.accounts.uid(&request.user).await?);
@@ -62,7 +62,7 @@ pub async fn set_owner(call: &Call<'_>, request: &SetOwner) -> Result<()> {
     set(call, &request.path, |_| change).await
 }
 
-pub async fn set_times(call: &Call<'_>, request: &SetTimes) -> Result<()> {
+pub(crate) async fn set_times(call: &Call<'_>, request: &SetTimes) -> Result<()> {
     let time = |ms: i64| (ms != -1).then(|| SetTime::At(ms.saturating_mul(1_000_000)));
     let change = SetAttr {
         atime: time(request.accessed_ms),
@@ -73,7 +73,7 @@ pub async fn set_times(call: &Call<'_>, request: &SetTimes) -> Result<()> {
 }
 
 /// Returns false unless the path is a file.
-pub async fn set_replication(
+pub(crate) async fn set_replication(
     call: &Call<'_>,
     PathAndNumber { path, number }: &PathAndNumber,
 ) -> Result<Flag> {

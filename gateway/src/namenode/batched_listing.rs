@@ -10,7 +10,7 @@ use crate::proto::namenode::{
 /// A response ends with the page that reaches this many entries and paths.
 const ENTRIES: usize = 1000;
 
-pub async fn page(call: &Call<'_>, request: &GetBatchedListing) -> Result<BatchedListing> {
+pub(crate) async fn page(call: &Call<'_>, request: &GetBatchedListing) -> Result<BatchedListing> {
     let (first, after) = request.cursor.split_first_chunk().unwrap_or((&[0; 4], &[]));
     let (mut index, mut after) = (u32::from_be_bytes(*first), after.to_vec());
     let (mut listings, mut count) = (Vec::new(), 0);

@@ -12,7 +12,7 @@ use boomfs_client::{Answer, At, Attr, Caller, Error, Ino, Kind, Mode, Op, ReadOp
 use boomfs_wire::Account;
 use md5::{Digest, Md5};
 
-pub struct Call<'a> {
+pub(crate) struct Call<'a> {
     pub context: &'a Context,
     pub user: &'a User,
     /// The client's IP address.
@@ -23,7 +23,7 @@ pub struct Call<'a> {
     pub is_retry: bool,
 }
 
-pub fn at_inode(base: Ino) -> At {
+pub(crate) fn at_inode(base: Ino) -> At {
     At {
         base,
         path: Vec::new(),
@@ -31,10 +31,10 @@ pub fn at_inode(base: Ino) -> At {
 }
 
 /// The bits of a mode that HDFS has: permissions and the sticky bit.
-pub const MODE_BITS: u32 = 0o1777;
+pub(crate) const MODE_BITS: u32 = 0o1777;
 
 /// The mode of a new inode. A default ACL replaces the umask, so clients also send the mode without it.
-pub fn new_mode(masked: &Permission, unmasked: Option<&Permission>) -> Mode {
+pub(crate) fn new_mode(masked: &Permission, unmasked: Option<&Permission>) -> Mode {
     let bits = unmasked.unwrap_or(masked).bits & MODE_BITS;
     Mode {
         bits,
@@ -42,7 +42,7 @@ pub fn new_mode(masked: &Permission, unmasked: Option<&Permission>) -> Mode {
     }
 }
 
-pub fn attr_of(answer: Answer) -> Result<Attr> {
+pub(crate) fn attr_of(answer: Answer) -> Result<Attr> {
     match answer {
         Answer::Attr(attr) => Ok(attr),
         _ => Err(unexpected()),
@@ -50,7 +50,7 @@ pub fn attr_of(answer: Answer) -> Result<Attr> {
 }
 
 /// The file and the epoch of its stream.
-pub fn stream_of(answer: Answer) -> Result<(Attr, u64)> {
+pub(crate) fn stream_of(answer: Answer) -> Result<(Attr, u64)> {
     match answer {
         Answer::Stream { attr, epoch } => Ok((attr, epoch)),
         _ => Err(unexpected()),
@@ -77,26 +77,26 @@ impl Call<'_> {
         &self.user.account
     }
 
-    pub fn caller(&self) -> &Caller {
+    pub(crate) fn caller(&self) -> &Caller {
         &self.account().identity
     }
 
     /// A token to read a file, or with `epoch` to write it.
-    pub fn block_token(&self, ino: Ino, epoch: Option<u64>) -> Token {
+    pub(crate) fn block_token(&self, ino: Ino, epoch: Option<u64>) -> Token {
         let credential = self.user.credential.as_deref();
         tokens::block_token(credential, ino, epoch, self.context.now_ms())
     }
 
     /// Converts the result of a request about `path`.
-    pub fn about<T>(&self, path: &str, result: Result<T, Error>) -> Result<T> {
+    pub(crate) fn about<T>(&self, path: &str, result: Result<T, Error>) -> Result<T> {
         result.map_err(|error| Exception::from(error).at(path, &self.account().name))
     }
 
-    pub async fn read(&self, path: &str, op: ReadOp) -> Result<Answer> {
+    pub(crate) async fn read(&self, path: &str, op: ReadOp) -> Result<Answer> {
         self.about(path, self.context.reader.read(self.caller(), op).await)
     }
 
-    pub async fn at(&self, path: &str) -> Result<At> {
+    pub(crate) async fn at(&self, path: &str) -> Result<At> {
         let (start, mut at) = paths::parse(path)?;
         if let Some(ino) = start {
             let found =
@@ -106,7 +106,7 @@ impl Call<'_> {
         Ok(at)
     }
 
-    pub fn require_superuser(&self) -> Result<()> {
+    pub(crate) fn require_superuser(&self) -> Result<()> {
         let why = || {
             format!(
                 "Access denied for user {}. Superuser privilege is required",
@@ -119,20 +119,20 @@ impl Call<'_> {
         }
     }
 
-    pub async fn lookup(&self, path: &str, follow: bool) -> Result<Attr> {
+    pub(crate) async fn lookup(&self, path: &str, follow: bool) -> Result<Attr> {
         let at = self.at(path).await?;
         attr_of(self.read(path, ReadOp::Lookup { at, follow }).await?)
     }
 
     /// Resolves a path, following symbolic links.
-    pub async fn resolve(&self, path: &str) -> Result<Attr> {
+    pub(crate) async fn resolve(&self, path: &str) -> Result<Attr> {
         self.lookup(path, true)
             .await
             .map_err(Exception::or_not_found)
     }
 
     /// The inode whose attributes a call changes; `None` for a symbolic link that is skipped ([`Links`]).
-    pub async fn resolve_changed(&self, path: &str) -> Result<Option<Attr>> {
+    pub(crate) async fn resolve_changed(&self, path: &str) -> Result<Option<Attr>> {
         let attr = self
             .lookup(path, false)
             .await
@@ -145,7 +145,7 @@ impl Call<'_> {
     }
 
     /// Like [`Call::resolve`], for a regular file.
-    pub async fn resolve_file(&self, path: &str) -> Result<Attr> {
+    pub(crate) async fn resolve_file(&self, path: &str) -> Result<Attr> {
         let attr = self.resolve(path).await?;
         match attr.kind {
             Kind::File => Ok(attr),
@@ -156,11 +156,11 @@ impl Call<'_> {
         }
     }
 
-    pub async fn kind_of(&self, path: &str, follow: bool) -> Result<Option<Kind>> {
+    pub(crate) async fn kind_of(&self, path: &str, follow: bool) -> Result<Option<Kind>> {
         Ok(found(self.lookup(path, follow).await)?.map(|attr| attr.kind))
     }
 
-    pub async fn check_access(&self, path: &str, ino: Ino, mode: u32) -> Result<()> {
+    pub(crate) async fn check_access(&self, path: &str, ino: Ino, mode: u32) -> Result<()> {
         self.about(
             path,
             self.context.reader.access(self.caller(), ino, mode).await,
@@ -168,12 +168,12 @@ impl Call<'_> {
     }
 
     /// Runs a command that is safe to repeat. It is repeated if the gateway's session had expired.
-    pub async fn command(&self, path: &str, op: Op) -> Result<Answer> {
+    pub(crate) async fn command(&self, path: &str, op: Op) -> Result<Answer> {
         self.command_as(self.caller(), path, op).await
     }
 
     /// Like [`Call::command`], with other permissions than the user's.
-    pub async fn command_as(&self, caller: &Caller, path: &str, op: Op) -> Result<Answer> {
+    pub(crate) async fn command_as(&self, caller: &Caller, path: &str, op: Op) -> Result<Answer> {
         self.check_writable(path, &op).await?;
         self.send(caller, path, op).await
     }
@@ -203,7 +203,7 @@ impl Call<'_> {
     }
 
     /// Identifies the call and its retries on any gateway.
-    pub fn key(&self) -> [u8; 16] {
+    pub(crate) fn key(&self) -> [u8; 16] {
         self.identity
             .iter()
             .fold(Md5::new(), Md5::chain_update)
@@ -217,17 +217,23 @@ impl Call<'_> {
 
     /// Runs a command at most once for all attempts of this call. A call may try several commands in turn, until one
     /// succeeds.
-    pub async fn once(&self, path: &str, op: Op) -> Result<Answer> {
+    pub(crate) async fn once(&self, path: &str, op: Op) -> Result<Answer> {
         self.step(0, path, op).await
     }
 
     /// Like [`Call::once`], for one of several commands that must all succeed.
-    pub async fn step(&self, step: u32, path: &str, op: Op) -> Result<Answer> {
+    pub(crate) async fn step(&self, step: u32, path: &str, op: Op) -> Result<Answer> {
         self.step_as(self.caller(), step, path, op).await
     }
 
     /// Like [`Call::step`], with other permissions than the user's.
-    pub async fn step_as(&self, caller: &Caller, step: u32, path: &str, op: Op) -> Result<Answer> {
+    pub(crate) async fn step_as(
+        &self,
+        caller: &Caller,
+        step: u32,
+        path: &str,
+        op: Op,
+    ) -> Result<Answer> {
         self.check_writable(path, &op).await?;
         let wrapped = op
             .once(self.step_key(step))
@@ -241,7 +247,7 @@ impl Call<'_> {
     }
 
     /// The answer to a step that an earlier attempt of this call completed in the partition of `path`.
-    pub async fn outcome(&self, path: &str, step: u32) -> Result<Option<Answer>> {
+    pub(crate) async fn outcome(&self, path: &str, step: u32) -> Result<Option<Answer>> {
         if !self.is_retry {
             return Ok(None);
         }
@@ -256,7 +262,7 @@ impl Call<'_> {
 
     /// Runs the lookups and checks in `prepare`, and then its command with [`Call::once`]. The preparation may fail just
     /// because an earlier attempt has succeeded.
-    pub async fn prepared_once(
+    pub(crate) async fn prepared_once(
         &self,
         path: &str,
         prepare: impl Future<Output = Result<Op>>,

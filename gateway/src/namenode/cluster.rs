@@ -22,7 +22,7 @@ const GET: u64 = 3;
 /// The corrupt files that are fetched at a time.
 const PAGE: u64 = 1000;
 
-pub async fn server_defaults(call: &Call<'_>, (): &()) -> Result<DefaultsReply> {
+pub(crate) async fn server_defaults(call: &Call<'_>, (): &()) -> Result<DefaultsReply> {
     let defaults = ServerDefaults {
         block_size: call.context.client.block_size(),
         chunk: CRC32C.chunk,
@@ -34,7 +34,7 @@ pub async fn server_defaults(call: &Call<'_>, (): &()) -> Result<DefaultsReply> 
     Ok(DefaultsReply { defaults })
 }
 
-pub async fn stats(call: &Call<'_>, (): &()) -> Result<FsStats> {
+pub(crate) async fn stats(call: &Call<'_>, (): &()) -> Result<FsStats> {
     let status = call.context.reader.status().await?;
     Ok(FsStats {
         capacity: status.space.capacity,
@@ -46,7 +46,7 @@ pub async fn stats(call: &Call<'_>, (): &()) -> Result<FsStats> {
     })
 }
 
-pub async fn block_stats(call: &Call<'_>, (): &()) -> Result<BlockStats> {
+pub(crate) async fn block_stats(call: &Call<'_>, (): &()) -> Result<BlockStats> {
     let FsStats {
         under_replicated,
         missing,
@@ -59,7 +59,7 @@ pub async fn block_stats(call: &Call<'_>, (): &()) -> Result<BlockStats> {
     })
 }
 
-pub async fn datanode_report(call: &Call<'_>, kind: &Number) -> Result<Datanodes> {
+pub(crate) async fn datanode_report(call: &Call<'_>, kind: &Number) -> Result<Datanodes> {
     let (status, topology) = (call.context.reader.status().await?, call.context.topology());
     let is_wanted =
         |node: &&NodeStatus| kind.value == ALL || kind.value == if node.live { LIVE } else { DEAD };
@@ -84,7 +84,7 @@ pub async fn datanode_report(call: &Call<'_>, kind: &Number) -> Result<Datanodes
 }
 
 /// Also reports safe mode while a new leader is waiting for block reports, although writes continue then.
-pub async fn safe_mode(call: &Call<'_>, action: &Number) -> Result<Flag> {
+pub(crate) async fn safe_mode(call: &Call<'_>, action: &Number) -> Result<Flag> {
     let (context, on) = (call.context, action.value == ENTER);
     if action.value != GET {
         call.require_superuser()?;
@@ -106,7 +106,7 @@ pub(super) async fn absolute(call: &Call<'_>, path: &str) -> Result<Vec<u8>> {
 }
 
 /// A page of the files under a path that have a block without a valid replica. The cookie is the last inode number.
-pub async fn corrupt_files(call: &Call<'_>, request: &PathAndText) -> Result<CorruptReply> {
+pub(crate) async fn corrupt_files(call: &Call<'_>, request: &PathAndText) -> Result<CorruptReply> {
     call.require_superuser()?;
     let top = absolute(call, &request.path).await?;
     let is_below = |path: &[u8]| {
@@ -139,7 +139,7 @@ pub async fn corrupt_files(call: &Call<'_>, request: &PathAndText) -> Result<Cor
 }
 
 /// The top directory of the path's partition, within which renames work.
-pub async fn enclosing_root(call: &Call<'_>, path: &Text) -> Result<Text> {
+pub(crate) async fn enclosing_root(call: &Call<'_>, path: &Text) -> Result<Text> {
     let path = absolute(call, &path.text).await?;
     let mut partitions = call.context.reader.partitions().await?.into_iter();
     let found = partitions.rfind(|partition| partition.contains(&path));

@@ -33,7 +33,7 @@ impl Drop for KeptOpen<'_> {
     }
 }
 
-pub async fn concat(call: &Call<'_>, request: &Concat) -> Result<()> {
+pub(crate) async fn concat(call: &Call<'_>, request: &Concat) -> Result<()> {
     let path = &request.target;
     if call.outcome(path, OPEN).await?.is_some() {
         return concat_in_place(call, request).await;

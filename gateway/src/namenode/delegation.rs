@@ -17,7 +17,7 @@ async fn run(call: &Call<'_>, op: Op) -> Result<Answer> {
 }
 
 /// A client that only claims its name needs no token and gets none, as from HDFS without Kerberos.
-pub async fn issue(call: &Call<'_>, Text { text: renewer }: &Text) -> Result<OneToken> {
+pub(crate) async fn issue(call: &Call<'_>, Text { text: renewer }: &Text) -> Result<OneToken> {
     let Some(parent) = &call.user.credential else {
         return Ok(OneToken::default());
     };
@@ -62,7 +62,7 @@ async fn verify(call: &Call<'_>, request: &OneToken) -> Result<(u64, String)> {
 }
 
 /// Returns the new expiry in milliseconds.
-pub async fn renew(call: &Call<'_>, request: &OneToken) -> Result<Number> {
+pub(crate) async fn renew(call: &Call<'_>, request: &OneToken) -> Result<Number> {
     let (id, user) = verify(call, request).await?;
     match run(call, Op::RenewDelegationToken { id, user }).await? {
         Answer::Time(until_ns) => Ok(Number {
@@ -72,7 +72,7 @@ pub async fn renew(call: &Call<'_>, request: &OneToken) -> Result<Number> {
     }
 }
 
-pub async fn cancel(call: &Call<'_>, request: &OneToken) -> Result<()> {
+pub(crate) async fn cancel(call: &Call<'_>, request: &OneToken) -> Result<()> {
     let (id, user) = verify(call, request).await?;
     run(call, Op::CancelDelegationToken { id, user }).await?;
     call.context.accounts.forget_credential(id);

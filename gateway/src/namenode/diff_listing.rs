@@ -11,7 +11,7 @@ use crate::proto::snapshots::{
 };
 use std::collections::BTreeMap;
 
-pub async fn listing(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffListingReply> {
+pub(crate) async fn listing(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffListingReply> {
     let (entries, is_reversed) = snapshot_diff::entries(call, request, false).await?;
     let relative = |path: &str| Vec::from(path.trim_start_matches('/'));
     let mut listing = DiffListing {

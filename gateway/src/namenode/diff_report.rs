@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Each name in a path is preceded by a slash, so the top directory's path is empty.
 #[derive(Default)]
-pub struct Changes<'a> {
+pub(crate) struct Changes<'a> {
     /// Paths of the older tree.
     pub deleted: BTreeSet<&'a str>,
     /// The older path of each newer one.
@@ -19,7 +19,7 @@ pub struct Changes<'a> {
 }
 
 /// A label, a path, and the target of a rename.
-pub type Entry = (&'static str, String, Option<String>);
+pub(crate) type Entry = (&'static str, String, Option<String>);
 
 /// A path and the directories above it, longest first.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
@@ -27,14 +27,14 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The rest of a path, if it is `top` or below it.
-pub fn below<'a>(top: &str, path: &'a str) -> Option<&'a str> {
+pub(crate) fn below<'a>(top: &str, path: &'a str) -> Option<&'a str> {
     path.strip_prefix(top)
         .filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 impl<'a> Changes<'a> {
     /// The changes in a subdirectory. `None` unless it has this path in both trees.
-    pub fn within(self, top: &str) -> Option<Changes<'a>> {
+    pub(crate) fn within(self, top: &str) -> Option<Changes<'a>> {
         let moved = self.renamed.iter().flat_map(|(new, old)| [new, old]);
         if moved
             .chain(&self.created)
@@ -84,7 +84,7 @@ impl<'a> Changes<'a> {
     }
 
     /// With `is_reversed`, the report leads from the newer tree to the older.
-    pub fn report(mut self, is_reversed: bool) -> Vec<Entry> {
+    pub(crate) fn report(mut self, is_reversed: bool) -> Vec<Entry> {
         for (new, old) in std::mem::take(&mut self.renamed) {
             if self.is_in_deleted_directory(old) {
                 self.created.insert(new);

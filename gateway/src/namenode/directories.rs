@@ -11,7 +11,7 @@ const ATTEMPTS: usize = 32;
 
 /// The mode of missing parent directories. The owner can always write and search them.
 #[derive(Clone, Copy)]
-pub enum Parents {
+pub(crate) enum Parents {
     /// That of the nearest existing ancestor.
     Inherited,
     With(Mode),
@@ -25,7 +25,7 @@ fn parent_mode(Mode { bits, umask }: Mode) -> Mode {
 }
 
 /// Runs a command that creates `path`. If the parent is missing, creates it and runs the command again.
-pub async fn with_parents<F: Future<Output = Result<Answer>>>(
+pub(crate) async fn with_parents<F: Future<Output = Result<Answer>>>(
     call: &Call<'_>,
     path: &str,
     parents: Option<Parents>,
@@ -117,11 +117,11 @@ async fn mkdir(call: &Call<'_>, path: &str, mode: Mode) -> Result<Op> {
         at: call.at(path).await?,
         mode,
         ino: Ino(0),
-        lend: false,
+        delegate: false,
     })
 }
 
-pub async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
+pub(crate) async fn mkdirs(call: &Call<'_>, request: &Mkdirs) -> Result<Flag> {
     let (path, mode) = (
         &request.path,
         new_mode(&request.masked, request.unmasked.as_ref()),

@@ -7,11 +7,11 @@ use overlog::packed::{self, LIST, LIST_END};
 use std::ops::Range;
 
 /// The size of a directory is this many bytes per entry.
-pub const ENTRY_BYTES: u64 = 32;
+pub(crate) const ENTRY_BYTES: u64 = 32;
 
 /// Directory entries. Their names share one buffer.
 #[derive(Default)]
-pub struct Entries {
+pub(crate) struct Entries {
     pub names: Vec<u8>,
     /// The position of each name in `names`, with the attributes.
     pub list: Vec<(Range<usize>, Attr)>,
@@ -19,7 +19,7 @@ pub struct Entries {
 
 impl Entries {
     #[inline]
-    pub fn push(&mut self, name: &[u8], attr: Attr) {
+    pub(crate) fn push(&mut self, name: &[u8], attr: Attr) {
         let start = self.names.len();
         self.names.extend_from_slice(name);
         self.list.push((start..self.names.len(), attr));
@@ -112,7 +112,7 @@ fn decode(page: &[u8]) -> Option<Entries> {
 }
 
 /// Up to `limit` entries after a name, and whether they are the last.
-pub async fn page(
+pub(crate) async fn page(
     call: &Call<'_>,
     path: &str,
     ino: Ino,

@@ -13,7 +13,7 @@ const NAMED: usize = 1024;
 
 /// What one connection has been shown.
 #[derive(Default)]
-pub struct Links(Mutex<Shown>);
+pub(crate) struct Links(Mutex<Shown>);
 
 #[derive(Default)]
 struct Shown {

@@ -22,7 +22,7 @@ const CONCURRENT: usize = 64;
 
 /// A page of a directory, or the status of a file.
 #[derive(Default)]
-pub struct Page {
+pub(crate) struct Page {
     entries: Entries,
     owners: Owners,
     /// The storage policy of the entries that have none of their own.
@@ -34,7 +34,7 @@ pub struct Page {
 
 impl Page {
     /// `None` if the path does not exist.
-    pub async fn fetch(call: &Call<'_>, request: &GetListing) -> Result<Option<Page>> {
+    pub(crate) async fn fetch(call: &Call<'_>, request: &GetListing) -> Result<Option<Page>> {
         let Some(attr) = found(call.lookup(&request.path, true).await)? else {
             let empty = Box::pin(snapshot_dirs::empty_listing(call, &request.path)).await?;
             return Ok(empty.map(|_| Page::default()));
@@ -131,7 +131,7 @@ impl Page {
     }
 
     /// Visits the entries in order.
-    pub fn for_each(self, mut visit: impl FnMut(&FileStatus)) {
+    pub(crate) fn for_each(self, mut visit: impl FnMut(&FileStatus)) {
         let (mut plain, mut last_owner) = (FileStatus::default(), None);
         plain.storage_policy = self.policy;
         for (position, (name, attr)) in self.entries.list.iter().enumerate() {
@@ -186,7 +186,7 @@ async fn follow_to_file(call: &Call<'_>, dir: Ino, name: &[u8], attr: &mut Attr)
 }
 
 /// The response to `getListing`, as a delimited message.
-pub async fn encoded(call: &Call<'_>, request: &GetListing) -> Result<Vec<u8>> {
+pub(crate) async fn encoded(call: &Call<'_>, request: &GetListing) -> Result<Vec<u8>> {
     let Some(page) = Page::fetch(call, request).await? else {
         return Ok(().encode_length_delimited_to_vec());
     };

@@ -15,7 +15,7 @@ use std::ops::Range;
 /// The most blocks in one response. Only a sparse file can have more.
 const BLOCKS: u64 = 262_144;
 
-pub async fn block_locations(
+pub(crate) async fn block_locations(
     call: &Call<'_>,
     request: &GetBlockLocations,
 ) -> Result<LocationsReply> {
@@ -27,7 +27,7 @@ pub async fn block_locations(
 }
 
 /// Checks that the user may read a file, and returns locations with block tokens.
-pub async fn open(
+pub(crate) async fn open(
     call: &Call<'_>,
     path: &str,
     attr: &Attr,
@@ -47,7 +47,7 @@ pub async fn open(
 
 /// The blocks that overlap a range. A file that is being written is reported as complete at its committed length, so
 /// clients do not ask a DataNode for the length of its last block.
-pub async fn locate(
+pub(crate) async fn locate(
     call: &Call<'_>,
     caller: &Caller,
     attr: &Attr,

@@ -11,7 +11,7 @@ use crate::names;
 use crate::proto::namenode::{CreateSymlink, Flag, PathAndFlag};
 use boomfs_client::{Ino, Op, errno};
 
-pub async fn symlink(call: &Call<'_>, request: &CreateSymlink) -> Result<()> {
+pub(crate) async fn symlink(call: &Call<'_>, request: &CreateSymlink) -> Result<()> {
     let path = &request.path;
     check_new_name(path)?;
     let op = Op::Symlink {
@@ -26,7 +26,7 @@ pub async fn symlink(call: &Call<'_>, request: &CreateSymlink) -> Result<()> {
         .map(drop)
 }
 
-pub async fn delete(
+pub(crate) async fn delete(
     call: &Call<'_>,
     PathAndFlag {
         path,

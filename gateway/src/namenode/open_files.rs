@@ -16,7 +16,7 @@ const BLOCKING_DECOMMISSION: i32 = 2;
 const WRITERS: &str = "writer(Ino, Client) :- stream(Ino, Client: Client);
     writer(Ino, Client) :- lease(Ino, Session), notin stream(Ino), session(Session, Name: Client);";
 
-pub async fn page(call: &Call<'_>, request: &ListOpenFiles) -> Result<OpenFiles> {
+pub(crate) async fn page(call: &Call<'_>, request: &ListOpenFiles) -> Result<OpenFiles> {
     call.require_superuser()?;
     let top = absolute(call, request.path.as_deref().unwrap_or("/")).await?;
     let top = names::escape_text(top);

@@ -8,7 +8,7 @@ use boomfs_client::{At, Caller, Client, Error, Ino, QueryRequest, errno, unescap
 const ATTEMPTS: usize = 8;
 
 /// The entry of a directory that leads to its snapshots.
-pub const SNAPSHOTS: &str = ".snapshot";
+pub(crate) const SNAPSHOTS: &str = ".snapshot";
 
 fn invalid(path: &str, why: &str) -> Exception {
     Exception::new(
@@ -18,7 +18,7 @@ fn invalid(path: &str, why: &str) -> Exception {
 }
 
 /// Parses an absolute path. Returns the inode at which it starts if it is under `/.reserved/.inodes`.
-pub fn parse(path: &str) -> Result<(Option<Ino>, At)> {
+pub(crate) fn parse(path: &str) -> Result<(Option<Ino>, At)> {
     let names = path.split('/').filter(|name| !name.is_empty());
     if !path.starts_with('/')
         || path.contains('\0')
@@ -57,7 +57,7 @@ pub fn parse(path: &str) -> Result<(Option<Ino>, At)> {
 }
 
 /// The directory of a path, and its last name.
-pub fn split(path: &str) -> (&str, &str) {
+pub(crate) fn split(path: &str) -> (&str, &str) {
     match path.trim_end_matches('/').rsplit_once('/') {
         Some(("", name)) => ("/", name),
         Some(parts) => parts,
@@ -66,7 +66,7 @@ pub fn split(path: &str) -> (&str, &str) {
 }
 
 /// Refuses to create a name that HDFS would refuse.
-pub fn check_new_name(path: &str) -> Result<()> {
+pub(crate) fn check_new_name(path: &str) -> Result<()> {
     match split(path) {
         (_, name) if name.contains(':') => Err(invalid(path, "a name must not contain a colon")),
         (_, SNAPSHOTS) => Err(Exception::new(
@@ -81,7 +81,7 @@ pub fn check_new_name(path: &str) -> Result<()> {
 }
 
 /// The first `limit` rows of a query in the order of their first column, a number. The second is a path.
-pub async fn query_paths(
+pub(crate) async fn query_paths(
     partition: &Client,
     text: &str,
     limit: u64,
@@ -105,7 +105,7 @@ pub async fn query_paths(
 }
 
 /// A path of an inode that the caller may search, so that its number gives no more access than its name.
-pub async fn of_inode(client: &Client, caller: &Caller, ino: Ino) -> Result<At, Error> {
+pub(crate) async fn of_inode(client: &Client, caller: &Caller, ino: Ino) -> Result<At, Error> {
     let partition = client.select_inode(ino).await?;
     let query = format!("? r(0, Path) :- fqpath(Path, {ino});");
     let mut failure = errno::failure(errno::ENOENT, format!("inode {ino} has no name")).into();

@@ -18,14 +18,14 @@ const ATTEMPTS: u32 = 32;
 
 /// How a client recovers from the failure of a gateway.
 #[derive(Clone, Copy)]
-pub struct Recovery {
+pub(crate) struct Recovery {
     /// The replication factor that it is told.
     pub replication: u32,
     length: usize,
 }
 
 impl Recovery {
-    pub fn of(client: &str) -> Recovery {
+    pub(crate) fn of(client: &str) -> Recovery {
         match client.starts_with("DFSClient_") {
             // It asks up to three of the remaining gateways to prepare the replacement.
             true => Recovery {
@@ -45,7 +45,7 @@ fn seed(ino: Ino) -> u64 {
     ino.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32
 }
 
-pub fn for_writing(
+pub(crate) fn for_writing(
     call: &Call<'_>,
     client: &str,
     (ino, epoch): (Ino, u64),
@@ -61,7 +61,7 @@ pub fn for_writing(
 }
 
 /// An open file is addressed by its ID, because it may have been renamed. Very old clients send none.
-pub async fn open_file(call: &Call<'_>, path: &str, file_id: u64) -> Result<Ino> {
+pub(crate) async fn open_file(call: &Call<'_>, path: &str, file_id: u64) -> Result<Ino> {
     match file_id {
         0 => Ok(call.resolve_file(path).await?.ino),
         id => Ok(Ino(id)),
@@ -69,7 +69,7 @@ pub async fn open_file(call: &Call<'_>, path: &str, file_id: u64) -> Result<Ino>
 }
 
 /// The file and the epoch of its stream. Fails unless `client` holds the stream and may write more.
-pub async fn held_stream(
+pub(crate) async fn held_stream(
     call: &Call<'_>,
     path: &str,
     ino: Ino,
@@ -90,7 +90,7 @@ fn file_of(block: &Block) -> Result<Ino> {
 }
 
 /// The new block starts at the committed length, because the client has waited for all acknowledgments.
-pub async fn add_block(call: &Call<'_>, request: &AddBlock) -> Result<BlockReply> {
+pub(crate) async fn add_block(call: &Call<'_>, request: &AddBlock) -> Result<BlockReply> {
     let (path, client) = (&request.path, &request.client);
     let ino = open_file(call, path, request.file_id).await?;
     let (Attr { size, .. }, epoch) = held_stream(call, path, ino, client).await?;
@@ -110,7 +110,7 @@ pub async fn add_block(call: &Call<'_>, request: &AddBlock) -> Result<BlockReply
 
 /// Replaces the whole pipeline. The IDs of its gateways end with the block's generation, which changes when the client has
 /// set up a pipeline, and the number of attempts since then.
-pub async fn add_datanode(call: &Call<'_>, request: &AddDatanode) -> Result<BlockReply> {
+pub(crate) async fn add_datanode(call: &Call<'_>, request: &AddDatanode) -> Result<BlockReply> {
     let (path, block) = (&request.path, &request.block);
     let ino = file_of(block)?;
     let (_, epoch) = held_stream(call, path, ino, &request.client).await?;
@@ -145,7 +145,7 @@ pub async fn add_datanode(call: &Call<'_>, request: &AddDatanode) -> Result<Bloc
 }
 
 /// Fences the gateway that was receiving the block.
-pub async fn update_block(
+pub(crate) async fn update_block(
     call: &Call<'_>,
     UpdateBlock { block, client }: &UpdateBlock,
 ) -> Result<BlockReply> {

@@ -17,7 +17,7 @@ const SSD: i32 = 2;
 const ARCHIVE: i32 = 3;
 const RAM_DISK: i32 = 4;
 /// The names of the storage types, from 1.
-pub const TYPE_NAMES: [&str; 4] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK"];
+pub(crate) const TYPE_NAMES: [&str; 4] = ["DISK", "SSD", "ARCHIVE", "RAM_DISK"];
 
 /// The ID, name and storage types of a policy.
 pub(super) type Policy = (u32, &'static str, &'static [i32]);
@@ -128,11 +128,11 @@ pub(super) async fn storage_types(context: &Context) -> impl Fn(&Datanode) -> i3
     }
 }
 
-pub async fn all(_: &Call<'_>, (): &()) -> Result<Policies> {
+pub(crate) async fn all(_: &Call<'_>, (): &()) -> Result<Policies> {
     Ok(message(&POLICIES))
 }
 
-pub async fn get(call: &Call<'_>, Text { text: path }: &Text) -> Result<Policies> {
+pub(crate) async fn get(call: &Call<'_>, Text { text: path }: &Text) -> Result<Policies> {
     let (reader, root) = (&call.context.reader, &Caller::CHECKED);
     let (mut attr, mut at) = (call.resolve(path).await?, call.at(path).await?);
     loop {
@@ -183,15 +183,18 @@ pub(super) fn parse(name: &str) -> Result<Policy> {
     })
 }
 
-pub async fn set(call: &Call<'_>, PathAndText { path, text: name }: &PathAndText) -> Result<()> {
+pub(crate) async fn set(
+    call: &Call<'_>,
+    PathAndText { path, text: name }: &PathAndText,
+) -> Result<()> {
     store(call, path, Some(parse(name)?)).await
 }
 
-pub async fn unset(call: &Call<'_>, path: &Text) -> Result<()> {
+pub(crate) async fn unset(call: &Call<'_>, path: &Text) -> Result<()> {
     store(call, &path.text, None).await
 }
 
 /// No replica ever has to move.
-pub async fn satisfy(call: &Call<'_>, path: &Text) -> Result<()> {
+pub(crate) async fn satisfy(call: &Call<'_>, path: &Text) -> Result<()> {
     call.resolve(&path.text).await.map(drop)
 }

@@ -38,7 +38,7 @@ async fn move_name(call: &Call<'_>, old: &str, new: &str, overwrite: bool) -> Re
 }
 
 /// The `FileSystem` rename: it moves into an existing directory, never overwrites, and reports most failures as false.
-pub async fn rename(call: &Call<'_>, Rename { from, to, .. }: &Rename) -> Result<Flag> {
+pub(crate) async fn rename(call: &Call<'_>, Rename { from, to, .. }: &Rename) -> Result<Flag> {
     let (mut to, mut result) = (to.clone(), move_name(call, from, to, false).await);
     if result.as_ref().is_err_and(Exception::is_refusal)
         && call.kind_of(&to, true).await? == Some(Kind::Dir)
@@ -58,7 +58,7 @@ pub async fn rename(call: &Call<'_>, Rename { from, to, .. }: &Rename) -> Result
 }
 
 /// The `FileContext` rename: it may overwrite, and reports failures as exceptions.
-pub async fn rename2(
+pub(crate) async fn rename2(
     call: &Call<'_>,
     Rename {
         from,

@@ -112,7 +112,7 @@ pub(super) async fn entries(
     Ok((changes.report(is_reversed && may_reverse), is_reversed))
 }
 
-pub async fn diff(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffReply> {
+pub(crate) async fn diff(call: &Call<'_>, request: &TwoSnapshots) -> Result<DiffReply> {
     let relative = |path: String| Vec::from(path.trim_start_matches('/'));
     let difference = |(label, path, target): Entry| Difference {
         path: relative(path),

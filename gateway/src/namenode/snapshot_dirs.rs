@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The most rows of a query, which must fit into one reply.
 const MAX_ROWS: u64 = 500_000;
 
-pub async fn rows(partition: &Client, text: &str) -> Result<Vec<(u64, String, String)>> {
+pub(crate) async fn rows(partition: &Client, text: &str) -> Result<Vec<(u64, String, String)>> {
     let rows = partition.query(text, MAX_ROWS).await?.rows;
     let parse = |row: &String| serde_json::from_str(row).map_err(|_| unexpected());
     rows.iter().map(parse).collect()
@@ -28,12 +28,12 @@ async fn column(call: &Call<'_>, dir: Ino, column: &str) -> Result<BTreeMap<Vec<
 }
 
 /// The IDs of a directory's snapshots. A later snapshot has a higher one.
-pub async fn ids(call: &Call<'_>, dir: Ino) -> Result<BTreeMap<Vec<u8>, u64>> {
+pub(crate) async fn ids(call: &Call<'_>, dir: Ino) -> Result<BTreeMap<Vec<u8>, u64>> {
     column(call, dir, "Id").await
 }
 
 /// When each snapshot was taken, if the path is a `.snapshot`. HDFS shows that as a snapshot's modification time.
-pub async fn times(call: &Call<'_>, path: &str) -> Result<BTreeMap<Vec<u8>, u64>> {
+pub(crate) async fn times(call: &Call<'_>, path: &str) -> Result<BTreeMap<Vec<u8>, u64>> {
     match split(path) {
         (dir, SNAPSHOTS) => column(call, call.resolve(dir).await?.ino, "Created").await,
         _ => Ok(BTreeMap::new()),
@@ -41,7 +41,7 @@ pub async fn times(call: &Call<'_>, path: &str) -> Result<BTreeMap<Vec<u8>, u64>
 }
 
 /// The snapshottable directories in the partition of an inode.
-pub async fn snapshottable(call: &Call<'_>, ino: Ino) -> Result<Arc<BTreeSet<Ino>>> {
+pub(crate) async fn snapshottable(call: &Call<'_>, ino: Ino) -> Result<Arc<BTreeSet<Ino>>> {
     let (context, number) = (call.context, call.context.reader.partition_of(ino));
     let load = || async {
         let partition = context.reader.select(number).await?;
@@ -58,7 +58,7 @@ pub async fn snapshottable(call: &Call<'_>, ino: Ino) -> Result<Arc<BTreeSet<Ino
 }
 
 /// For a path that the NameNode lacks: its attributes, if it is the empty `.snapshot` of a snapshottable directory.
-pub async fn empty_listing(call: &Call<'_>, path: &str) -> Result<Option<Attr>> {
+pub(crate) async fn empty_listing(call: &Call<'_>, path: &str) -> Result<Option<Attr>> {
     let (dir, SNAPSHOTS) = split(path) else {
         return Ok(None);
     };

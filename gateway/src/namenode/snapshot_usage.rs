@@ -24,7 +24,7 @@ const TOTALS: &str = "
         attributes(Kind: Kind, Size: Size, Allocated: Allocated, Replication: Replication) := Attr;";
 
 /// The length, files, directories and space.
-pub async fn of(call: &Call<'_>, path: &str, top: &Attr) -> Result<[u64; 4]> {
+pub(crate) async fn of(call: &Call<'_>, path: &str, top: &Attr) -> Result<[u64; 4]> {
     let (reader, mut totals) = (&call.context.reader, [0_u64; 4]);
     if top.kind != Kind::Dir || top.ino.is_in_snapshot() {
         return Ok(totals);

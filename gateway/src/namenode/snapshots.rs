@@ -42,14 +42,21 @@ fn listing_of(dir: &str) -> String {
     format!("{}/{}", dir.trim_end_matches('/'), paths::SNAPSHOTS)
 }
 
-pub async fn allow(call: &Call<'_>, Text { text: path }: &Text, allowed: bool) -> Result<()> {
+pub(crate) async fn allow(
+    call: &Call<'_>,
+    Text { text: path }: &Text,
+    allowed: bool,
+) -> Result<()> {
     call.require_superuser()?;
     let op = |dir| Op::AllowSnapshots { dir, allowed };
     run(call, path, op).await.map(drop)
 }
 
 /// Returns the path of the snapshot.
-pub async fn create(call: &Call<'_>, OneSnapshot { path, name }: &OneSnapshot) -> Result<Text> {
+pub(crate) async fn create(
+    call: &Call<'_>,
+    OneSnapshot { path, name }: &OneSnapshot,
+) -> Result<Text> {
     let listing = listing_of(path);
     if found(call.lookup(&listing, false).await)?.is_some_and(|attr| !attr.ino.is_in_snapshot()) {
         let why =
@@ -80,7 +87,10 @@ pub async fn create(call: &Call<'_>, OneSnapshot { path, name }: &OneSnapshot) -
     })
 }
 
-pub async fn delete(call: &Call<'_>, OneSnapshot { path, name }: &OneSnapshot) -> Result<()> {
+pub(crate) async fn delete(
+    call: &Call<'_>,
+    OneSnapshot { path, name }: &OneSnapshot,
+) -> Result<()> {
     let op = |dir| Op::DeleteSnapshot {
         dir,
         name: names::unescape(name),
@@ -88,7 +98,10 @@ pub async fn delete(call: &Call<'_>, OneSnapshot { path, name }: &OneSnapshot) -
     run(call, path, op).await.map(drop)
 }
 
-pub async fn rename(call: &Call<'_>, TwoSnapshots { path, from, to }: &TwoSnapshots) -> Result<()> {
+pub(crate) async fn rename(
+    call: &Call<'_>,
+    TwoSnapshots { path, from, to }: &TwoSnapshots,
+) -> Result<()> {
     paths::check_new_name(&format!("/.snapshot/{to}"))?;
     let (name, new_name) = (names::unescape(from), names::unescape(to));
     run(call, path, |dir| Op::RenameSnapshot {
@@ -101,7 +114,7 @@ pub async fn rename(call: &Call<'_>, TwoSnapshots { path, from, to }: &TwoSnapsh
 }
 
 /// The snapshots of a directory, by name.
-pub async fn list(call: &Call<'_>, Text { text: path }: &Text) -> Result<SnapshotReply> {
+pub(crate) async fn list(call: &Call<'_>, Text { text: path }: &Text) -> Result<SnapshotReply> {
     let dir = call.resolve(path).await?.ino;
     call.check_access(path, dir, 0o4).await?;
     let (ids, mut snapshots) = (snapshot_dirs::ids(call, dir).await?, Vec::new());
@@ -138,7 +151,7 @@ pub async fn list(call: &Call<'_>, Text { text: path }: &Text) -> Result<Snapsho
 }
 
 /// The directories whose snapshots the user may manage.
-pub async fn snapshottable(call: &Call<'_>, (): &()) -> Result<SnapshottableReply> {
+pub(crate) async fn snapshottable(call: &Call<'_>, (): &()) -> Result<SnapshottableReply> {
     let (mut dirs, uid) = (Vec::new(), call.caller().uid);
     let is_superuser = call.user.is_superuser;
     let text = format!(

@@ -12,21 +12,21 @@ use boomfs_client::{Attr, Caller, Kind, Xattr};
 use std::collections::BTreeMap;
 
 /// Marks an inode with an ACL: in the flags, and for Hadoop 2 in the permission.
-pub const HAS_ACL: (u32, u32) = (1, 1 << 12);
+pub(crate) const HAS_ACL: (u32, u32) = (1, 1 << 12);
 
 /// The flag of a snapshottable directory.
-pub const SNAPSHOT_ENABLED: u32 = 8;
+pub(crate) const SNAPSHOT_ENABLED: u32 = 8;
 
 /// The names of the owners and groups in one response.
 #[derive(Default)]
 pub(super) struct Owners(BTreeMap<(u32, u32), (String, String)>);
 
 impl Owners {
-    pub fn has(&self, attr: &Attr) -> bool {
+    pub(crate) fn has(&self, attr: &Attr) -> bool {
         self.0.contains_key(&(attr.uid, attr.gid))
     }
 
-    pub async fn add(&mut self, call: &Call<'_>, attr: &Attr) -> Result<()> {
+    pub(crate) async fn add(&mut self, call: &Call<'_>, attr: &Attr) -> Result<()> {
         let accounts = &call.context.accounts;
         let names = (
             accounts.user_name(attr.uid).await?,
@@ -37,7 +37,7 @@ impl Owners {
     }
 
     /// Sets the owner and the group of a status.
-    pub fn fill(&self, status: &mut FileStatus, attr: &Attr) {
+    pub(crate) fn fill(&self, status: &mut FileStatus, attr: &Attr) {
         if let Some((owner, group)) = self.0.get(&(attr.uid, attr.gid)) {
             status.owner.clone_from(owner);
             status.group.clone_from(group);
@@ -109,7 +109,7 @@ pub(super) async fn complete(
 }
 
 /// The status of the inode that a call names. Such a status has no name.
-pub async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<FileStatus> {
+pub(crate) async fn of(call: &Call<'_>, attr: &Attr, with_locations: bool) -> Result<FileStatus> {
     let accounts = &call.context.accounts;
     let mut status = FileStatus {
         owner: accounts.user_name(attr.uid).await?,
@@ -161,7 +161,7 @@ async fn shown(call: &Call<'_>, path: &str, follow: bool) -> Result<Option<Attr>
     Ok(Some(attr))
 }
 
-pub async fn file_info(call: &Call<'_>, path: &Text, follow: bool) -> Result<StatusReply> {
+pub(crate) async fn file_info(call: &Call<'_>, path: &Text, follow: bool) -> Result<StatusReply> {
     call.links.note_status(&path.text, follow);
     let status = match shown(call, &path.text, follow).await? {
         Some(attr) => Some(at_path(call, &path.text, &attr, false).await?),
@@ -171,7 +171,10 @@ pub async fn file_info(call: &Call<'_>, path: &Text, follow: bool) -> Result<Sta
 }
 
 /// The flag asks for block tokens.
-pub async fn located_file_info(call: &Call<'_>, request: &PathAndFlag) -> Result<StatusReply> {
+pub(crate) async fn located_file_info(
+    call: &Call<'_>,
+    request: &PathAndFlag,
+) -> Result<StatusReply> {
     let Some(attr) = shown(call, &request.path, true).await? else {
         return Ok(StatusReply::default());
     };
@@ -185,7 +188,7 @@ pub async fn located_file_info(call: &Call<'_>, request: &PathAndFlag) -> Result
     })
 }
 
-pub async fn link_target(call: &Call<'_>, Text { text: path }: &Text) -> Result<Text> {
+pub(crate) async fn link_target(call: &Call<'_>, Text { text: path }: &Text) -> Result<Text> {
     let target = of(call, &call.lookup(path, false).await?, false)
         .await?
         .symlink;
@@ -196,13 +199,13 @@ pub async fn link_target(call: &Call<'_>, Text { text: path }: &Text) -> Result<
     })
 }
 
-pub async fn block_size(call: &Call<'_>, path: &Text) -> Result<Number> {
+pub(crate) async fn block_size(call: &Call<'_>, path: &Text) -> Result<Number> {
     Ok(Number {
         value: call.resolve_file(&path.text).await?.block_size,
     })
 }
 
-pub async fn check_access(call: &Call<'_>, request: &PathAndNumber) -> Result<()> {
+pub(crate) async fn check_access(call: &Call<'_>, request: &PathAndNumber) -> Result<()> {
     let attr = call.resolve(&request.path).await?;
     call.check_access(&request.path, attr.ino, request.number as u32 & 0o7)
         .await

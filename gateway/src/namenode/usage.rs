@@ -15,7 +15,7 @@ const SPACE_QUOTA: &str = "trusted.hdfs.space_quota";
 /// In requests and replies: no limit.
 const UNLIMITED: i64 = -1;
 /// In requests: keep the limit.
-pub const UNCHANGED: i64 = i64::MAX;
+pub(crate) const UNCHANGED: i64 = i64::MAX;
 /// The most pages that a summary requests at once.
 const CONCURRENT: usize = 8;
 
@@ -53,7 +53,7 @@ async fn limits(call: &Call<'_>, path: &str, dir: &Attr) -> Result<[i64; 2]> {
     Ok([limit(files, files > 0), limit(space, bytes > 0)])
 }
 
-pub async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
+pub(crate) async fn set_quota(call: &Call<'_>, request: &SetQuota) -> Result<()> {
     let path = &request.path;
     if request.storage_type.is_some() {
         return Err(Exception::new(
@@ -198,13 +198,16 @@ impl Totals {
 }
 
 /// The inodes and bytes that an entry would add to a quota. Moving a tree does not require the right to list it.
-pub async fn charge(call: &Call<'_>, path: &str) -> Result<(u64, u64)> {
+pub(crate) async fn charge(call: &Call<'_>, path: &str) -> Result<(u64, u64)> {
     let top = call.lookup(path, false).await?;
     let totals = Totals::of(call, &Caller::default(), path, &top).await?;
     Ok((totals.files + totals.directories, totals.allocated))
 }
 
-pub async fn content_summary(call: &Call<'_>, Text { text: path }: &Text) -> Result<SummaryReply> {
+pub(crate) async fn content_summary(
+    call: &Call<'_>,
+    Text { text: path }: &Text,
+) -> Result<SummaryReply> {
     let top = call.resolve(path).await?;
     let live = live_summary(call, path, &top).await?;
     let [length, files, directories, space] =
@@ -256,7 +259,7 @@ async fn live_summary(call: &Call<'_>, path: &str, top: &Attr) -> Result<Content
     })
 }
 
-pub async fn quota_usage(call: &Call<'_>, Text { text: path }: &Text) -> Result<UsageReply> {
+pub(crate) async fn quota_usage(call: &Call<'_>, Text { text: path }: &Text) -> Result<UsageReply> {
     let ContentSummary {
         files,
         directories,

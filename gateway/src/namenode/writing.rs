@@ -24,7 +24,7 @@ async fn writer_status(call: &Call<'_>, client: &str, attr: &Attr) -> Result<Fil
     })
 }
 
-pub async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
+pub(crate) async fn create(call: &Call<'_>, request: &Create) -> Result<StatusReply> {
     let path = &request.path;
     if request
         .erasure_coding
@@ -84,7 +84,7 @@ async fn exists(call: &Call<'_>, path: &str, error: Exception) -> Result<Excepti
 }
 
 /// The epoch of a file's stream, or 0 if it is closed.
-pub async fn epoch_of(call: &Call<'_>, path: &str, ino: Ino) -> Result<u64> {
+pub(crate) async fn epoch_of(call: &Call<'_>, path: &str, ino: Ino) -> Result<u64> {
     let (_, epoch) = stream_of(
         call.read(path, ReadOp::Stream { ino, client: None })
             .await?,
@@ -92,7 +92,7 @@ pub async fn epoch_of(call: &Call<'_>, path: &str, ino: Ino) -> Result<u64> {
     Ok(epoch)
 }
 
-pub async fn append(call: &Call<'_>, request: &Append) -> Result<AppendReply> {
+pub(crate) async fn append(call: &Call<'_>, request: &Append) -> Result<AppendReply> {
     let path = &request.path;
     let open = async {
         let attr = call.resolve(path).await?;
@@ -125,7 +125,7 @@ pub async fn append(call: &Call<'_>, request: &Append) -> Result<AppendReply> {
 }
 
 /// The length was committed before the data was acknowledged, so this only checks the lease.
-pub async fn fsync(call: &Call<'_>, request: &Fsync) -> Result<()> {
+pub(crate) async fn fsync(call: &Call<'_>, request: &Fsync) -> Result<()> {
     let ino = open_file(call, &request.path, request.file_id).await?;
     match held_stream(call, &request.path, ino, &request.client).await {
         Err(error) if error.errno != errno::EDQUOT => Err(error),
@@ -133,7 +133,7 @@ pub async fn fsync(call: &Call<'_>, request: &Fsync) -> Result<()> {
     }
 }
 
-pub async fn complete(call: &Call<'_>, request: &Complete) -> Result<Flag> {
+pub(crate) async fn complete(call: &Call<'_>, request: &Complete) -> Result<Flag> {
     let close = async {
         Ok(Op::CloseStream {
             ino: open_file(call, &request.path, request.file_id).await?,
@@ -145,7 +145,7 @@ pub async fn complete(call: &Call<'_>, request: &Complete) -> Result<Flag> {
     Ok(Flag { value: true })
 }
 
-pub async fn renew_lease(call: &Call<'_>, Text { text: client }: &Text) -> Result<()> {
+pub(crate) async fn renew_lease(call: &Call<'_>, Text { text: client }: &Text) -> Result<()> {
     call.command(
         client,
         Op::RenewStreams {
@@ -156,7 +156,7 @@ pub async fn renew_lease(call: &Call<'_>, Text { text: client }: &Text) -> Resul
     .map(drop)
 }
 
-pub async fn recover_lease(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
+pub(crate) async fn recover_lease(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
     let recover = async {
         Ok(Op::RecoverStream {
             ino: call.resolve_file(path).await?.ino,
@@ -166,14 +166,14 @@ pub async fn recover_lease(call: &Call<'_>, Text { text: path }: &Text) -> Resul
     Ok(Flag { value: true })
 }
 
-pub async fn is_closed(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
+pub(crate) async fn is_closed(call: &Call<'_>, Text { text: path }: &Text) -> Result<Flag> {
     let ino = call.resolve_file(path).await?.ino;
     Ok(Flag {
         value: epoch_of(call, path, ino).await? == 0,
     })
 }
 
-pub fn set_size(ino: Ino, size: u64) -> Op {
+pub(crate) fn set_size(ino: Ino, size: u64) -> Op {
     Op::SetAttr {
         at: at_inode(ino),
         mode: None,
@@ -186,7 +186,7 @@ pub fn set_size(ino: Ino, size: u64) -> Op {
 }
 
 /// Returns true, which tells the client that no block recovery is pending.
-pub async fn truncate(
+pub(crate) async fn truncate(
     call: &Call<'_>,
     PathAndNumber { path, number: size }: &PathAndNumber,
 ) -> Result<Flag> {

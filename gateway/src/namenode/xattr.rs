@@ -8,10 +8,10 @@ use boomfs_client::{Caller, Op, Xattr as Value};
 /// The prefix of the attributes in which the gateway keeps settings of HDFS.
 const INTERNAL: &str = "trusted.hdfs.";
 /// The prefix of each [`Xattr::namespace`].
-pub const NAMESPACES: [&str; 2] = ["user.", "trusted."];
+pub(crate) const NAMESPACES: [&str; 2] = ["user.", "trusted."];
 /// [`SetXattr::flags`].
-pub const CREATE: u32 = 1;
-pub const REPLACE: u32 = 2;
+pub(crate) const CREATE: u32 = 1;
+pub(crate) const REPLACE: u32 = 2;
 
 fn full_name(xattr: &Xattr) -> Result<String> {
     let prefix = usize::try_from(xattr.namespace)
@@ -53,7 +53,7 @@ async fn store(
     }
 }
 
-pub async fn set(call: &Call<'_>, request: &SetXattr) -> Result<()> {
+pub(crate) async fn set(call: &Call<'_>, request: &SetXattr) -> Result<()> {
     let there = match request.flags {
         CREATE => Some(false),
         REPLACE => Some(true),
@@ -68,7 +68,7 @@ pub async fn set(call: &Call<'_>, request: &SetXattr) -> Result<()> {
     .await
 }
 
-pub async fn remove(call: &Call<'_>, request: &SetXattr) -> Result<()> {
+pub(crate) async fn remove(call: &Call<'_>, request: &SetXattr) -> Result<()> {
     store(call, request, None, Some(true)).await
 }
 
@@ -102,7 +102,7 @@ async fn all(call: &Call<'_>, path: &str) -> Result<Vec<Xattr>> {
     Ok(stored.into_iter().filter_map(shown).collect())
 }
 
-pub async fn get(call: &Call<'_>, GetXattrs { path, wanted }: &GetXattrs) -> Result<Xattrs> {
+pub(crate) async fn get(call: &Call<'_>, GetXattrs { path, wanted }: &GetXattrs) -> Result<Xattrs> {
     let all = all(call, path).await?;
     let find = |wanted: &Xattr| {
         let found = all
@@ -125,7 +125,7 @@ pub async fn get(call: &Call<'_>, GetXattrs { path, wanted }: &GetXattrs) -> Res
     Ok(Xattrs { xattrs })
 }
 
-pub async fn list(call: &Call<'_>, Text { text: path }: &Text) -> Result<Xattrs> {
+pub(crate) async fn list(call: &Call<'_>, Text { text: path }: &Text) -> Result<Xattrs> {
     let names = all(call, path).await?.into_iter().map(|xattr| Xattr {
         value: None,
         ..xattr

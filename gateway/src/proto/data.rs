@@ -3,44 +3,44 @@
 use super::namenode::{Block, Datanode};
 use super::rpc::Token;
 
-pub const VERSION: u16 = 28;
+pub(crate) const VERSION: u16 = 28;
 
 /// The opcode that follows the version.
-pub mod op {
-    pub const WRITE: u8 = 80;
-    pub const READ: u8 = 81;
-    pub const CHECKSUM: u8 = 85;
-    pub const TRANSFER: u8 = 86;
+pub(crate) mod op {
+    pub(crate) const WRITE: u8 = 80;
+    pub(crate) const READ: u8 = 81;
+    pub(crate) const CHECKSUM: u8 = 85;
+    pub(crate) const TRANSFER: u8 = 86;
     /// Our addition, without a message. The response tells whether the gateway has a leader, and its WebHDFS URL.
-    pub const STATUS: u8 = 127;
+    pub(crate) const STATUS: u8 = 127;
 }
 
 /// The result of an operation or a packet.
-pub mod status {
-    pub const SUCCESS: i32 = 0;
-    pub const ERROR: i32 = 1;
-    pub const BAD_CHECKSUM: i32 = 2;
-    pub const INVALID: i32 = 3;
-    pub const BAD_TOKEN: i32 = 5;
-    pub const UNSUPPORTED: i32 = 7;
-    pub const RESTARTING: i32 = 8;
+pub(crate) mod status {
+    pub(crate) const SUCCESS: i32 = 0;
+    pub(crate) const ERROR: i32 = 1;
+    pub(crate) const BAD_CHECKSUM: i32 = 2;
+    pub(crate) const INVALID: i32 = 3;
+    pub(crate) const BAD_TOKEN: i32 = 5;
+    pub(crate) const UNSUPPORTED: i32 = 7;
+    pub(crate) const RESTARTING: i32 = 8;
 }
 
 /// [`Checksum::kind`].
-pub mod checksum {
-    pub const NONE: i32 = 0;
-    pub const CRC32: i32 = 1;
-    pub const CRC32C: i32 = 2;
+pub(crate) mod checksum {
+    pub(crate) const NONE: i32 = 0;
+    pub(crate) const CRC32: i32 = 1;
+    pub(crate) const CRC32C: i32 = 2;
 }
 
 /// [`ChecksumOptions::kind`] for a CRC of the whole block. The default is an MD5 of its chunk CRCs.
-pub const COMPOSITE_CRC: i32 = 2;
+pub(crate) const COMPOSITE_CRC: i32 = 2;
 
 /// [`WriteBlock::stage`] of a client that only lost the acknowledgment of its last packet.
-pub const CLOSE_RECOVERY: i32 = 5;
+pub(crate) const CLOSE_RECOVERY: i32 = 5;
 
 /// The sequence number of a packet that only keeps the connection open.
-pub const HEARTBEAT: i64 = -1;
+pub(crate) const HEARTBEAT: i64 = -1;
 
 messages! {
     BaseHeader {

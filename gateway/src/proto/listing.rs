@@ -93,7 +93,7 @@ impl ShortEntry<'_> {
 }
 
 /// A response that is being encoded.
-pub struct Listing {
+pub(crate) struct Listing {
     /// The entries, and then zeros or the remains of an entry that turned out to be long.
     entries: Vec<u8>,
     length: usize,
@@ -101,7 +101,7 @@ pub struct Listing {
 
 impl Listing {
     /// `entries` is the expected number.
-    pub fn new(entries: usize) -> Listing {
+    pub(crate) fn new(entries: usize) -> Listing {
         Listing {
             entries: Vec::with_capacity(entries * 96 + GROWTH),
             length: 0,
@@ -123,7 +123,7 @@ impl Listing {
         Some(())
     }
 
-    pub fn push(&mut self, status: &FileStatus) {
+    pub(crate) fn push(&mut self, status: &FileStatus) {
         if self.push_short(status).is_none() {
             self.entries.truncate(self.length);
             self.entries.push(delimited(1));
@@ -134,7 +134,7 @@ impl Listing {
     }
 
     /// The response as a delimited message.
-    pub fn finish(mut self, has_more: bool) -> Vec<u8> {
+    pub(crate) fn finish(mut self, has_more: bool) -> Vec<u8> {
         self.entries.truncate(self.length);
         // The field is a count, but clients only test whether any entries remain.
         self.entries.extend([number(2), has_more.into()]);

@@ -3,21 +3,21 @@
 use super::rpc::Token;
 
 /// [`FileStatus::kind`].
-pub mod kind {
-    pub const DIRECTORY: i32 = 1;
-    pub const FILE: i32 = 2;
-    pub const SYMLINK: i32 = 3;
+pub(crate) mod kind {
+    pub(crate) const DIRECTORY: i32 = 1;
+    pub(crate) const FILE: i32 = 2;
+    pub(crate) const SYMLINK: i32 = 3;
 }
 
 /// Bits of [`Create::flags`] and [`Append::flags`].
-pub mod flag {
-    pub const CREATE: u32 = 1;
-    pub const OVERWRITE: u32 = 2;
-    pub const NEW_BLOCK: u32 = 32;
+pub(crate) mod flag {
+    pub(crate) const CREATE: u32 = 1;
+    pub(crate) const OVERWRITE: u32 = 2;
+    pub(crate) const NEW_BLOCK: u32 = 32;
 }
 
 /// The storage type of a replica without another class.
-pub const DISK: i32 = 1;
+pub(crate) const DISK: i32 = 1;
 
 messages! {
     /// One string: a path, or the client's name in `renewLease`.

@@ -1,45 +1,45 @@
 //! Hadoop RPC: headers, authentication and tokens.
 
 /// The start of a connection, before the version, service class and authentication protocol.
-pub const MAGIC: &[u8; 4] = b"hrpc";
-pub const VERSION: u8 = 9;
-pub const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
+pub(crate) const MAGIC: &[u8; 4] = b"hrpc";
+pub(crate) const VERSION: u8 = 9;
+pub(crate) const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
 
 /// Call IDs with a special meaning.
-pub mod call {
-    pub const INVALID: i32 = -2;
-    pub const CONTEXT: i32 = -3;
-    pub const PING: i32 = -4;
+pub(crate) mod call {
+    pub(crate) const INVALID: i32 = -2;
+    pub(crate) const CONTEXT: i32 = -3;
+    pub(crate) const PING: i32 = -4;
     /// Also the authentication protocol in the preamble.
-    pub const SASL: i32 = -33;
+    pub(crate) const SASL: i32 = -33;
 }
 
 /// [`RequestHeader::kind`] of a protobuf call.
-pub const PROTOBUF: i32 = 2;
+pub(crate) const PROTOBUF: i32 = 2;
 
 /// [`ResponseHeader::status`].
-pub mod status {
-    pub const SUCCESS: i32 = 0;
-    pub const ERROR: i32 = 1;
-    pub const FATAL: i32 = 2;
+pub(crate) mod status {
+    pub(crate) const SUCCESS: i32 = 0;
+    pub(crate) const ERROR: i32 = 1;
+    pub(crate) const FATAL: i32 = 2;
 }
 
 /// [`ResponseHeader::detail`].
-pub mod detail {
-    pub const APPLICATION: i32 = 1;
-    pub const NO_SUCH_METHOD: i32 = 2;
-    pub const NO_SUCH_PROTOCOL: i32 = 3;
-    pub const INVALID_HEADER: i32 = 12;
-    pub const UNDECODABLE: i32 = 13;
-    pub const VERSION_MISMATCH: i32 = 14;
-    pub const UNAUTHORIZED: i32 = 15;
+pub(crate) mod detail {
+    pub(crate) const APPLICATION: i32 = 1;
+    pub(crate) const NO_SUCH_METHOD: i32 = 2;
+    pub(crate) const NO_SUCH_PROTOCOL: i32 = 3;
+    pub(crate) const INVALID_HEADER: i32 = 12;
+    pub(crate) const UNDECODABLE: i32 = 13;
+    pub(crate) const VERSION_MISMATCH: i32 = 14;
+    pub(crate) const UNAUTHORIZED: i32 = 15;
 }
 
 /// [`Sasl::state`].
-pub mod sasl {
-    pub const SUCCESS: i32 = 0;
-    pub const NEGOTIATE: i32 = 1;
-    pub const INITIATE: i32 = 2;
+pub(crate) mod sasl {
+    pub(crate) const SUCCESS: i32 = 0;
+    pub(crate) const NEGOTIATE: i32 = 1;
+    pub(crate) const INITIATE: i32 = 2;
 }
 
 messages! {

@@ -6,26 +6,26 @@ use md5::{Digest, Md5};
 use std::collections::BTreeMap;
 
 /// The realm and the server name.
-pub const REALM: &str = "default";
+pub(crate) const REALM: &str = "default";
 
-pub fn challenge(nonce: &str) -> String {
+pub(crate) fn challenge(nonce: &str) -> String {
     format!("realm=\"{REALM}\",nonce=\"{nonce}\",qop=\"auth\",charset=utf-8,algorithm=md5-sess")
 }
 
 /// Parses `key=value,key="value"`. Hadoop's values are Base64 or plain words, so there are no escapes or commas.
-pub fn fields(message: &str) -> BTreeMap<&str, &str> {
+pub(crate) fn fields(message: &str) -> BTreeMap<&str, &str> {
     let pairs = message.split(',').filter_map(|pair| pair.split_once('='));
     pairs
         .map(|(key, value)| (key.trim(), value.trim().trim_matches('"')))
         .collect()
 }
 
-pub fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The values that both sides hash.
-pub struct Exchange<'a> {
+pub(crate) struct Exchange<'a> {
     pub user: &'a str,
     pub realm: &'a str,
     pub password: &'a str,
@@ -55,21 +55,21 @@ impl Exchange<'_> {
         )))
     }
 
-    pub fn client_proof(&self) -> String {
+    pub(crate) fn client_proof(&self) -> String {
         self.proof("AUTHENTICATE")
     }
 
-    pub fn server_proof(&self) -> String {
+    pub(crate) fn server_proof(&self) -> String {
         self.proof("")
     }
 }
 
 /// Hadoop uses a token's identifier and password in Base64 as the user name and password.
-pub fn encode(bytes: &[u8]) -> String {
+pub(crate) fn encode(bytes: &[u8]) -> String {
     BASE64.encode(bytes)
 }
 
-pub fn decode(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 

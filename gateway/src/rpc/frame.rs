@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReade
 
 /// A reason to close the connection.
 #[derive(Debug, thiserror::Error)]
-pub enum Fatal {
+pub(crate) enum Fatal {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The client is sent these bytes first.
@@ -18,7 +18,7 @@ pub enum Fatal {
 }
 
 impl Fatal {
-    pub fn new(detail: i32, error: &Exception) -> Fatal {
+    pub(crate) fn new(detail: i32, error: &Exception) -> Fatal {
         Fatal::Reply {
             bytes: fatal_response(detail, error),
             why: error.message.clone(),
@@ -27,7 +27,7 @@ impl Fatal {
 
     /// Fails one call before closing, because hdfs-native would reconnect after a fatal response without showing it. The
     /// fatal response follows, so that Java gives the same reason for the calls that it has sent meanwhile.
-    pub fn of_call(call: &RequestHeader, error: Exception) -> Fatal {
+    pub(crate) fn of_call(call: &RequestHeader, error: Exception) -> Fatal {
         let fatal = fatal_response(detail::UNAUTHORIZED, &error);
         Fatal::Reply {
             why: error.message.clone(),
@@ -35,7 +35,7 @@ impl Fatal {
         }
     }
 
-    pub fn malformed(detail: i32, why: impl std::fmt::Display) -> Fatal {
+    pub(crate) fn malformed(detail: i32, why: impl std::fmt::Display) -> Fatal {
         Fatal::new(
             detail,
             &Exception::new(class::RPC_SERVER, format!("malformed request: {why}")),
@@ -63,7 +63,7 @@ fn failure(status: i32, detail: i32, error: &Exception) -> ResponseHeader {
 }
 
 /// A frame of a header and messages that are already delimited.
-pub fn encode(header: &impl Message, rest: &[u8]) -> Vec<u8> {
+pub(crate) fn encode(header: &impl Message, rest: &[u8]) -> Vec<u8> {
     let header_length = header.encoded_len();
     let length = prost::length_delimiter_len(header_length) + header_length + rest.len();
     let mut frame = Vec::with_capacity(size_of::<u32>() + length);
@@ -75,7 +75,7 @@ pub fn encode(header: &impl Message, rest: &[u8]) -> Vec<u8> {
 }
 
 /// The response to a call. A result is a delimited message.
-pub fn response(request: &RequestHeader, result: Result<Vec<u8>, Exception>) -> Vec<u8> {
+pub(crate) fn response(request: &RequestHeader, result: Result<Vec<u8>, Exception>) -> Vec<u8> {
     let header = match &result {
         Ok(_) => ResponseHeader {
             status: status::SUCCESS,
@@ -101,7 +101,7 @@ pub fn response(request: &RequestHeader, result: Result<Vec<u8>, Exception>) -> 
 }
 
 /// The next frame of at most `limit` bytes, or `None` at the end of the stream.
-pub async fn read(
+pub(crate) async fn read(
     input: &mut (impl AsyncBufRead + Unpin),
     limit: usize,
 ) -> Result<Option<Bytes>, Fatal> {
@@ -119,7 +119,7 @@ pub async fn read(
 }
 
 /// The next frame, if all of it is in the buffer.
-pub fn take_buffered(input: &mut BufReader<impl AsyncRead + Unpin>) -> Option<Bytes> {
+pub(crate) fn take_buffered(input: &mut BufReader<impl AsyncRead + Unpin>) -> Option<Bytes> {
     let (length, rest) = input.buffer().split_first_chunk()?;
     let frame = Bytes::copy_from_slice(rest.get(..u32::from_be_bytes(*length) as usize)?);
     input.consume(size_of::<u32>() + frame.len());
@@ -127,6 +127,6 @@ pub fn take_buffered(input: &mut BufReader<impl AsyncRead + Unpin>) -> Option<By
 }
 
 /// Takes the next message from a frame.
-pub fn take<M: Message + Default>(frame: &mut Bytes) -> Result<M, Fatal> {
+pub(crate) fn take<M: Message + Default>(frame: &mut Bytes) -> Result<M, Fatal> {
     M::decode_length_delimited(frame).map_err(|error| Fatal::malformed(detail::UNDECODABLE, error))
 }

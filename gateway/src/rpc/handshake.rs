@@ -49,7 +49,7 @@ async fn expect<M: Message + Default>(
     Ok((header, frame::take(&mut request)?))
 }
 
-pub async fn run(
+pub(crate) async fn run(
     context: &Context,
     input: &mut BufReader<ReadHalf>,
     output: &mut WriteHalf,

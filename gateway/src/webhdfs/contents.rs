@@ -106,7 +106,7 @@ impl Download {
     }
 }
 
-pub async fn open(request: &Arc<Request>) -> Result<Response> {
+pub(crate) async fn open(request: &Arc<Request>) -> Result<Response> {
     let offset = request.parameters.number("offset")?.unwrap_or(0);
     let length = request.parameters.number("length")?.unwrap_or(u64::MAX);
     let (attr, version) = readable(request).await?;
@@ -144,7 +144,7 @@ pub async fn open(request: &Arc<Request>) -> Result<Response> {
     Ok((headers, Body::from_stream(first.chain(rest))).into_response())
 }
 
-pub async fn checksum(request: &Request) -> Result<Response> {
+pub(crate) async fn checksum(request: &Request) -> Result<Response> {
     let (attr, version) = readable(request).await?;
     if !request.parameters.flag(DATA, false)? {
         return redirection(request);
@@ -155,7 +155,7 @@ pub async fn checksum(request: &Request) -> Result<Response> {
     Ok(Json(json!({"FileChecksum": checksum})).into_response())
 }
 
-pub async fn write(request: &Arc<Request>, body: Body, appends: bool) -> Result<Response> {
+pub(crate) async fn write(request: &Arc<Request>, body: Body, appends: bool) -> Result<Response> {
     let (request, mut body) = (Arc::clone(request), body.into_data_stream());
     // A task of its own closes the file even if the client disconnects.
     let task = boomfs_io::spawn(async move {

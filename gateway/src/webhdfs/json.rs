@@ -12,7 +12,7 @@ use crate::rpc::digest;
 use boomfs_io::address;
 use serde_json::{Value, json};
 
-pub fn exception(class: &str, message: &str) -> Value {
+pub(crate) fn exception(class: &str, message: &str) -> Value {
     let name = class.rsplit(['.', '$']).next();
     json!({"RemoteException": {"exception": name, "javaClassName": class, "message": message}})
 }
@@ -21,7 +21,7 @@ fn octal(bits: u32) -> String {
     format!("{:o}", bits & !HAS_ACL.1)
 }
 
-pub fn status(status: &FileStatus) -> Value {
+pub(crate) fn status(status: &FileStatus) -> Value {
     let kind = match status.kind {
         kind::DIRECTORY => "DIRECTORY",
         kind::SYMLINK => "SYMLINK",
@@ -59,7 +59,7 @@ fn name_of(names: &[&'static str], number: i32) -> &'static str {
         .unwrap_or_default()
 }
 
-pub fn acl(status: &AclStatus) -> Value {
+pub(crate) fn acl(status: &AclStatus) -> Value {
     let entry = |entry: &AclEntry| {
         let letters = [(4, 'r'), (2, 'w'), (1, 'x')]
             .map(|(bit, letter)| if entry.bits & bit == 0 { '-' } else { letter });
@@ -82,12 +82,12 @@ pub fn acl(status: &AclStatus) -> Value {
     })
 }
 
-pub fn xattr_name(xattr: &Xattr) -> String {
+pub(crate) fn xattr_name(xattr: &Xattr) -> String {
     format!("{}{}", name_of(&NAMESPACES, xattr.namespace), xattr.name)
 }
 
 /// A value that is not UTF-8 is given in Base64 instead of as text.
-pub fn xattr(xattr: &Xattr, encoding: &str) -> Value {
+pub(crate) fn xattr(xattr: &Xattr, encoding: &str) -> Value {
     let value = match (encoding, str::from_utf8(xattr.value())) {
         ("HEX", _) => format!("0x{}", digest::hex(xattr.value())),
         ("BASE64", _) | (_, Err(_)) => format!("0s{}", digest::encode(xattr.value())),
@@ -96,7 +96,7 @@ pub fn xattr(xattr: &Xattr, encoding: &str) -> Value {
     json!({"name": xattr_name(xattr), "value": value})
 }
 
-pub fn policy(policy: &StoragePolicy) -> Value {
+pub(crate) fn policy(policy: &StoragePolicy) -> Value {
     let types = policy
         .types
         .types
@@ -123,7 +123,7 @@ fn storage_types(block: &LocatedBlock) -> Value {
 }
 
 /// The form of a directory in `GETTRASHROOTS`.
-pub fn trash_root(path: &str, status: &FileStatus) -> Value {
+pub(crate) fn trash_root(path: &str, status: &FileStatus) -> Value {
     json!({
         "path": path,
         "length": status.length,
@@ -138,7 +138,7 @@ pub fn trash_root(path: &str, status: &FileStatus) -> Value {
     })
 }
 
-pub fn block_location(block: &LocatedBlock) -> Value {
+pub(crate) fn block_location(block: &LocatedBlock) -> Value {
     let addr = |node: &Datanode| address::join(&node.id.ip, &node.id.port.to_string());
     json!({
         "cachedHosts": [],
@@ -153,7 +153,7 @@ pub fn block_location(block: &LocatedBlock) -> Value {
 }
 
 /// The form that Java clients before 3.4 ask for. They use no block token.
-pub fn located_blocks(blocks: &LocatedBlocks) -> Value {
+pub(crate) fn located_blocks(blocks: &LocatedBlocks) -> Value {
     let node = |node: &Datanode| {
         let id = &node.id;
         json!({

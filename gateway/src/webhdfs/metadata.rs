@@ -55,7 +55,7 @@ async fn page(request: &Request, after: Vec<u8>) -> Result<Page> {
 }
 
 /// Streams a directory page by page. A later failure aborts the response.
-pub async fn list(request: &Arc<Request>) -> Result<Response> {
+pub(crate) async fn list(request: &Arc<Request>) -> Result<Response> {
     // The JSON of a page's entries, and the name after which the next page starts.
     let encode = |page: Page, is_first: bool| {
         let (mut text, mut last, has_more) = (String::new(), None, page.has_more);
@@ -92,7 +92,7 @@ pub async fn list(request: &Arc<Request>) -> Result<Response> {
         .into_response())
 }
 
-pub async fn get(request: &Request, op: &str) -> Result<Response> {
+pub(crate) async fn get(request: &Request, op: &str) -> Result<Response> {
     let (call, path, parameters) = (
         &request.call(),
         &request.path_message(),
@@ -278,7 +278,7 @@ async fn delegation_token(request: &Request) -> Result<Value> {
     Ok(json!({"Token": {"urlString": tokens::to_url_string(&token)}}))
 }
 
-pub async fn change(request: &Request, method: &str, op: &str) -> Result<Response> {
+pub(crate) async fn change(request: &Request, method: &str, op: &str) -> Result<Response> {
     let (call, path, parameters) = (&request.call(), request.path.clone(), &request.parameters);
     let boolean = |Flag { value }| Json(json!({"boolean": value})).into_response();
     let token = || {

@@ -10,9 +10,9 @@ use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT as BASE64;
 use std::str::FromStr;
 
 /// The names of [`AclEntry::kind`].
-pub const ACL_KINDS: [&str; 4] = ["user", "group", "mask", "other"];
+pub(crate) const ACL_KINDS: [&str; 4] = ["user", "group", "mask", "other"];
 
-pub struct Parameters(Vec<(String, String)>);
+pub(crate) struct Parameters(Vec<(String, String)>);
 
 fn invalid(name: &str, value: &str, expected: &str) -> Exception {
     let why =
@@ -72,7 +72,7 @@ fn xattr_value(text: &str) -> Option<Vec<u8>> {
 }
 
 impl Parameters {
-    pub fn parse(uri: &Uri) -> Result<Parameters> {
+    pub(crate) fn parse(uri: &Uri) -> Result<Parameters> {
         let pairs = Query::try_from_uri(uri)
             .map_err(|why| Exception::new(class::ILLEGAL_PARAMETER, why.body_text()));
         Ok(Parameters(pairs?.0))
@@ -87,15 +87,15 @@ impl Parameters {
         pairs.map(|(_, value)| value.as_str())
     }
 
-    pub fn get(&self, name: &'static str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &'static str) -> Option<&str> {
         self.all(name).next()
     }
 
-    pub fn text(&self, name: &'static str) -> String {
+    pub(crate) fn text(&self, name: &'static str) -> String {
         self.get(name).unwrap_or_default().to_owned()
     }
 
-    pub fn required(&self, name: &'static str) -> Result<&str> {
+    pub(crate) fn required(&self, name: &'static str) -> Result<&str> {
         let missing = || {
             Exception::new(
                 class::ILLEGAL_PARAMETER,
@@ -118,11 +118,11 @@ impl Parameters {
             .transpose()
     }
 
-    pub fn number<T: FromStr>(&self, name: &'static str) -> Result<Option<T>> {
+    pub(crate) fn number<T: FromStr>(&self, name: &'static str) -> Result<Option<T>> {
         self.parsed(name, "a whole number in range", |text| text.parse().ok())
     }
 
-    pub fn flag(&self, name: &'static str, default: bool) -> Result<bool> {
+    pub(crate) fn flag(&self, name: &'static str, default: bool) -> Result<bool> {
         let flag = self.parsed(name, "true or false", |text| {
             text.to_ascii_lowercase().parse().ok()
         });
@@ -130,13 +130,13 @@ impl Parameters {
     }
 
     /// Whether a comma-separated list has a keyword.
-    pub fn lists(&self, name: &'static str, keyword: &str) -> bool {
+    pub(crate) fn lists(&self, name: &'static str, keyword: &str) -> bool {
         self.all(name)
             .flat_map(|list| list.split(','))
             .any(|word| word.trim().eq_ignore_ascii_case(keyword))
     }
 
-    pub fn permission(&self, name: &'static str) -> Result<Option<Permission>> {
+    pub(crate) fn permission(&self, name: &'static str) -> Result<Option<Permission>> {
         let octal = |text: &str| {
             u32::from_str_radix(text, 8)
                 .ok()
@@ -147,18 +147,18 @@ impl Parameters {
             .map(|bits| Permission { bits }))
     }
 
-    pub fn permission_or(&self, bits: u32) -> Result<Permission> {
+    pub(crate) fn permission_or(&self, bits: u32) -> Result<Permission> {
         Ok(self
             .permission("permission")?
             .unwrap_or(Permission { bits }))
     }
 
-    pub fn access(&self) -> Result<u32> {
+    pub(crate) fn access(&self) -> Result<u32> {
         let text = self.required("fsaction")?;
         access_bits(text).ok_or_else(|| invalid("fsaction", text, "of the form r-x"))
     }
 
-    pub fn acl(&self, has_bits: bool) -> Result<Vec<AclEntry>> {
+    pub(crate) fn acl(&self, has_bits: bool) -> Result<Vec<AclEntry>> {
         let entry = |text| {
             acl_entry(text, has_bits)
                 .ok_or_else(|| invalid("aclspec", text, "an entry such as user:NAME:r-x"))
@@ -167,7 +167,7 @@ impl Parameters {
     }
 
     /// The attributes that the request names, without values.
-    pub fn xattrs(&self) -> Result<Vec<Xattr>> {
+    pub(crate) fn xattrs(&self) -> Result<Vec<Xattr>> {
         let xattr = |full: &str| {
             let found = (0..).zip(NAMESPACES).find_map(|(namespace, prefix)| {
                 let (given, name) = full.split_at_checked(prefix.len())?;
@@ -191,7 +191,7 @@ impl Parameters {
     }
 
     /// The attribute to change with its value, and the flags.
-    pub fn xattr(&self) -> Result<(Xattr, u32)> {
+    pub(crate) fn xattr(&self) -> Result<(Xattr, u32)> {
         self.required("xattr.name")?;
         let value = |text| {
             xattr_value(text).ok_or_else(|| invalid("xattr.value", text, "text, 0xHEX or 0sBASE64"))

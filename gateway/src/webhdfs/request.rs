@@ -8,7 +8,7 @@ use crate::proto::namenode::Text;
 use axum::http::request::Parts;
 use std::sync::Arc;
 
-pub struct Request {
+pub(crate) struct Request {
     pub context: Arc<Context>,
     pub user: User,
     pub head: Parts,
@@ -23,7 +23,7 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         user: User,
         client: String,
@@ -45,7 +45,7 @@ impl Request {
     }
 
     /// The call for one step of the request. Each step that uses the retry cache needs a name of its own.
-    pub fn step(&self, name: &'static str) -> Call<'_> {
+    pub(crate) fn step(&self, name: &'static str) -> Call<'_> {
         Call {
             context: &self.context,
             user: &self.user,
@@ -56,18 +56,18 @@ impl Request {
         }
     }
 
-    pub fn call(&self) -> Call<'_> {
+    pub(crate) fn call(&self) -> Call<'_> {
         self.step("")
     }
 
-    pub fn path_message(&self) -> Text {
+    pub(crate) fn path_message(&self) -> Text {
         Text {
             text: self.path.clone(),
         }
     }
 
     /// Whether the client uses TLS, to the gateway or to a proxy. Of several proxies, the first is listed first.
-    pub fn is_https(&self) -> bool {
+    pub(crate) fn is_https(&self) -> bool {
         let first_hop = |name| {
             let value = self
                 .head

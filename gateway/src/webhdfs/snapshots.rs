@@ -46,7 +46,7 @@ fn snapshot(snapshot: &Snapshot) -> Value {
 }
 
 /// `None` if there is no such operation.
-pub async fn run(request: &Request, method: &str, op: &str) -> Result<Option<Response>> {
+pub(crate) async fn run(request: &Request, method: &str, op: &str) -> Result<Option<Response>> {
     let (call, path, parameters) = (&request.call(), request.path.clone(), &request.parameters);
     let (from, name) = (
         parameters.text("oldsnapshotname"),

@@ -155,7 +155,7 @@ impl Net {
         Duration::from_millis(rng.random_range(min..=max))
     }
 
-    pub(super) fn gets_through(&self, from: &str, to: &str) -> bool {
+    fn gets_through(&self, from: &str, to: &str) -> bool {
         self.partitions.is_empty()
             || from == to
             || !self.partitions.contains(&(from.into(), to.into()))

@@ -78,7 +78,7 @@ impl fmt::Debug for Authority {
 /// Parameters of a CA certificate. `number` distinguishes the CAs of different clusters.
 fn authority_params(number: u64) -> io::Result<CertificateParams> {
     let principal = Principal {
-        part: "authority".to_owned(),
+        role: "authority".to_owned(),
         number,
     };
     let params = CertificateParams::new(vec![principal.name()]);
@@ -144,7 +144,7 @@ impl Authority {
                 public.len()
             )));
         }
-        let names = vec![domain(&principal.part), principal.name()];
+        let names = vec![domain(&principal.role), principal.name()];
         let mut params = CertificateParams::new(names).map_err(|e| no(&e))?;
         params.distinguished_name = rcgen::DistinguishedName::new();
         params

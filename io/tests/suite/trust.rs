@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const SOON: Duration = Duration::from_secs(5);
 
-fn principal(part: &str, number: u64) -> Principal {
+fn principal(role: &str, number: u64) -> Principal {
     Principal {
-        part: part.to_owned(),
+        role: role.to_owned(),
         number,
     }
 }
@@ -22,7 +22,7 @@ async fn meet(
     server: &Io,
     client: &Io,
     addr: &str,
-    part: &str,
+    role: &str,
 ) -> (std::io::Result<Stream>, std::io::Result<Stream>) {
     let listener = server.listen(addr).await.unwrap();
     let place = listener.local_addr();
@@ -30,7 +30,7 @@ async fn meet(
         let (stream, _) = listener.accept().await.unwrap();
         server.greet(stream, SOON).await
     };
-    tokio::join!(answers, client.connect(&place, part, SOON))
+    tokio::join!(answers, client.connect(&place, role, SOON))
 }
 
 /// What must hold on two machines, of which the second gets a listener's address.
@@ -80,7 +80,7 @@ async fn all(server: &Io, client: &Io, addr: &str) {
     assert_eq!(here.unwrap_err().kind(), ErrorKind::PermissionDenied);
 
     // Somebody new knows the authority by its fingerprint, and gets a certificate for a key that nobody else sees.
-    let enrolling = |of: &Authority| Arc::new(Keys::newcomer(of.fingerprint()).unwrap());
+    let enrolling = |of: &Authority| Arc::new(Keys::enrolling(of.fingerprint()).unwrap());
     let (there, here) = meet(
         &server_io,
         &client.with_keys(enrolling(&authority)),

@@ -13,7 +13,7 @@ const FRAME_BYTES: usize = 1 << 20;
 
 /// What a file covers. Its name says the same, so that a start reads no file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
+pub(crate) struct Span {
     pub first: u64,
     pub last: u64,
     /// The last slot with a record, or 0.
@@ -23,7 +23,7 @@ pub struct Span {
 }
 
 impl Span {
-    pub fn file_name(&self) -> String {
+    pub(crate) fn file_name(&self) -> String {
         let Span {
             first,
             last,
@@ -33,7 +33,7 @@ impl Span {
         format!("{first:020}-{last}-{last_change}-{time_ns}.changes")
     }
 
-    pub fn parse(name: &str) -> Option<Span> {
+    pub(crate) fn parse(name: &str) -> Option<Span> {
         let mut parts = name.strip_suffix(".changes")?.splitn(4, '-');
         let mut slot = || parts.next()?.parse().ok();
         let (first, last, last_change) = (slot()?, slot()?, slot()?);
@@ -56,14 +56,14 @@ struct Header {
 
 /// The contents of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     pub span: Span,
     /// Packed rows, in the order of the log.
     pub rows: Arc<Vec<u8>>,
 }
 
 /// The slot and the bytes of each row.
-pub fn rows(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+pub(crate) fn rows(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     std::iter::from_fn(move || {
         let (slot, _) = packed::split_int(bytes)?;
         let rest = (0..COLUMNS).fold(bytes, |rest, _| packed::split_first(rest).1);
@@ -74,7 +74,7 @@ pub fn rows(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
 }
 
 impl Chunk {
-    pub fn encode(&self, cluster: ClusterId) -> Result<Vec<u8>, FrameError> {
+    pub(crate) fn encode(&self, cluster: ClusterId) -> Result<Vec<u8>, FrameError> {
         let header = Header {
             cluster,
             span: self.span,
@@ -91,7 +91,7 @@ impl Chunk {
         Ok(file)
     }
 
-    pub fn decode(file: &[u8], cluster: ClusterId) -> Result<Chunk, BadRecord> {
+    pub(crate) fn decode(file: &[u8], cluster: ClusterId) -> Result<Chunk, BadRecord> {
         let (header, mut at): (Header, _) = record::read_at(CHANGES, file, 0)?;
         let mut rows = Vec::with_capacity(file.len());
         while at < file.len() {
@@ -111,7 +111,7 @@ impl Chunk {
     }
 
     /// The part within a range of slots, if there is any.
-    pub fn within(&self, first: u64, last: u64) -> Option<Chunk> {
+    pub(crate) fn within(&self, first: u64, last: u64) -> Option<Chunk> {
         let mut span = Span {
             first: first.max(self.span.first),
             last: last.min(self.span.last),

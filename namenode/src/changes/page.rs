@@ -129,7 +129,7 @@ fn select(
 }
 
 /// Reads at most one file.
-pub async fn read_page(
+pub(crate) async fn read_page(
     store: &ChangeStore,
     from: ChangePosition,
     needs_all: bool,

@@ -19,7 +19,7 @@ const REPORTED_CHUNKS: usize = 1_024;
 
 /// A row of `change_log_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     pub is_enabled: bool,
     pub max_bytes: u64,
     pub keep_ns: u64,
@@ -53,7 +53,7 @@ struct State {
 }
 
 /// Where the records of a slot are.
-pub enum Place {
+pub(crate) enum Place {
     Chunk(Span),
     /// The slot is not applied yet.
     Ahead,
@@ -146,7 +146,7 @@ impl State {
 
 /// A NameNode's copy of the change log.
 #[derive(Debug)]
-pub struct ChangeStore {
+pub(crate) struct ChangeStore {
     io: Io,
     dir: PathBuf,
     pub cluster: ClusterId,
@@ -156,7 +156,7 @@ pub struct ChangeStore {
 
 impl ChangeStore {
     /// Lists the files in a data directory whose state is that after the slot `applied`. It changes nothing.
-    pub async fn open(
+    pub(crate) async fn open(
         io: &Io,
         data: &Path,
         cluster: ClusterId,
@@ -201,7 +201,7 @@ impl ChangeStore {
     }
 
     /// Notes an applied slot, with its time and rows if it was recorded.
-    pub fn apply(&self, slot: u64, recorded: Option<(i64, &[u8])>) {
+    pub(crate) fn apply(&self, slot: u64, recorded: Option<(i64, &[u8])>) {
         let mut state = self.state();
         state.applied = slot;
         if let Some((time_ns, rows)) = recorded {
@@ -209,19 +209,19 @@ impl ChangeStore {
         }
     }
 
-    pub fn configure(&self, settings: Settings) {
+    pub(crate) fn configure(&self, settings: Settings) {
         let mut state = self.state();
         state.settings = Some(settings);
         state.expire(settings.expired);
     }
 
     /// `None` until the rules have reported them.
-    pub fn settings(&self) -> Option<Settings> {
+    pub(crate) fn settings(&self) -> Option<Settings> {
         self.state().settings
     }
 
     /// The rows of `stored_changes`.
-    pub fn oldest(&self) -> Vec<[i64; 3]> {
+    pub(crate) fn oldest(&self) -> Vec<[i64; 3]> {
         let state = self.state();
         let mut left: u64 = state.chunks.values().map(|entry| entry.bytes).sum();
         let mut files = Vec::new();
@@ -238,7 +238,7 @@ impl ChangeStore {
         files
     }
 
-    pub fn locate(&self, slot: u64) -> Place {
+    pub(crate) fn locate(&self, slot: u64) -> Place {
         let state = self.state();
         match state.covering(slot) {
             _ if slot > state.applied => Place::Ahead,
@@ -250,16 +250,16 @@ impl ChangeStore {
     }
 
     /// The ranges of slots that have neither expired nor been stored.
-    pub fn gaps(&self) -> Vec<RangeInclusive<u64>> {
+    pub(crate) fn gaps(&self) -> Vec<RangeInclusive<u64>> {
         self.state().gaps()
     }
 
-    pub fn set_lost(&self, lost: Vec<RangeInclusive<u64>>) {
+    pub(crate) fn set_lost(&self, lost: Vec<RangeInclusive<u64>>) {
         self.state().lost = lost;
     }
 
     /// Stores the parts of another NameNode's chunk that are missing. Returns whether there were any.
-    pub fn fill(&self, chunk: &Chunk) -> bool {
+    pub(crate) fn fill(&self, chunk: &Chunk) -> bool {
         let gaps = self.gaps().into_iter();
         let parts = Vec::from_iter(gaps.filter_map(|gap| chunk.within(*gap.start(), *gap.end())));
         let mut state = self.state();
@@ -277,7 +277,7 @@ impl ChangeStore {
     }
 
     /// The first chunk with any of these slots. A damaged file is set aside, which leaves a gap.
-    pub async fn read(&self, first: u64, last: u64) -> Result<Option<Chunk>, StoreError> {
+    pub(crate) async fn read(&self, first: u64, last: u64) -> Result<Option<Chunk>, StoreError> {
         let span = {
             let state = self.state();
             let later = || state.chunks.range(first..).next().map(|(_, entry)| entry);
@@ -328,7 +328,7 @@ impl ChangeStore {
     }
 
     /// Writes the complete chunks, and with `all` also the one that grows. Then deletes the files that are obsolete.
-    pub async fn write(&self, all: bool) -> Result<(), StoreError> {
+    pub(crate) async fn write(&self, all: bool) -> Result<(), StoreError> {
         let _writing = self.writing.lock().await;
         for chunk in self.unwritten(all) {
             let path = self.dir.join(chunk.span.file_name());
@@ -383,7 +383,7 @@ impl ChangeStore {
     }
 
     /// Removes what an interrupted write has left.
-    pub async fn remove_temporary_files(&self) {
+    pub(crate) async fn remove_temporary_files(&self) {
         let _writing = self.writing.lock().await;
         for item in self.io.read_dir(&self.dir).await.unwrap_or_default() {
             if item.name.ends_with(".tmp") {

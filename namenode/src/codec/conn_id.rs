@@ -10,7 +10,7 @@ pub struct ConnId(pub u64);
 
 impl ConnId {
     /// The ID for the server's own requests.
-    pub const SHELL: ConnId = ConnId(0);
+    pub(crate) const SHELL: ConnId = ConnId(0);
 
     /// The connection's address, written to `buffer`.
     pub(super) fn addr(self, buffer: &mut [u8; 17]) -> &[u8] {

@@ -65,7 +65,10 @@ pub(super) struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    pub fn run(value: &impl Serialize, inodes: Option<InodeMap<'a>>) -> Result<Self, Failure> {
+    pub(crate) fn run(
+        value: &impl Serialize,
+        inodes: Option<InodeMap<'a>>,
+    ) -> Result<Self, Failure> {
         let mut encoder = Encoder {
             inodes,
             values: Vec::with_capacity(16),

@@ -104,7 +104,7 @@ pub fn observer(conn: ConnId, badge: u64) -> Result<Row, Failure> {
 
 /// A certificate request.
 #[derive(Clone, Copy, Debug)]
-pub struct Enrollment<'a> {
+pub(crate) struct Enrollment<'a> {
     /// The principal of the requester's current certificate, if any.
     pub shown: Option<&'a Principal>,
     /// The join token.
@@ -115,24 +115,28 @@ pub struct Enrollment<'a> {
     pub key: &'a [u8],
 }
 
-/// The event `hello_newcomer`.
+/// The event `hello_enrollment`.
 ///
 /// # Errors
 /// The requested ID or role is invalid.
-pub fn enrollment(arrival: u64, conn: ConnId, hello: Enrollment<'_>) -> Result<Row, Failure> {
+pub(crate) fn enrollment(
+    arrival: u64,
+    conn: ConnId,
+    hello: Enrollment<'_>,
+) -> Result<Row, Failure> {
     check_number(hello.wanted.number)?;
-    if hello.wanted.part.len() > MAX_NAME {
+    if hello.wanted.role.len() > MAX_NAME {
         let why = "invalid role: the name must be at most 255 bytes long";
         return Err(errno::failure(errno::EINVAL, why));
     }
-    let (part, number) = hello.shown.map_or(("", 0), |b| (b.part.as_str(), b.number));
+    let (role, number) = hello.shown.map_or(("", 0), |b| (b.role.as_str(), b.number));
     let mut p = Packer::new();
     p.uint(arrival)
         .conn(conn)
-        .text(part.as_bytes())
+        .text(role.as_bytes())
         .uint(number);
     p.text(digest(hello.token).as_bytes());
-    p.text(hello.wanted.part.as_bytes())
+    p.text(hello.wanted.role.as_bytes())
         .uint(hello.wanted.number);
     p.text(digest(hello.key).as_bytes());
     bounded(p)

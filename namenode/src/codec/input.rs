@@ -153,7 +153,7 @@ pub fn renew(
 ///
 /// # Errors
 /// As [`renew`].
-pub fn bringing(conn: ConnId, session: u64, inodes: &[Ino]) -> Result<Row, Failure> {
+pub(crate) fn bringing(conn: ConnId, session: u64, inodes: &[Ino]) -> Result<Row, Failure> {
     let mut p = Packer::new();
     p.conn(conn).uint(session).ints(inodes.iter().map(|i| i.0));
     bounded(p)
@@ -177,7 +177,7 @@ pub fn heartbeat(conn: ConnId, node: u64, capacity: u64, free: u64) -> Result<Ro
 ///
 /// # Errors
 /// A number out of range.
-pub fn disk_state(conn: ConnId, node: u64, state: &DiskState) -> Result<Row, Failure> {
+pub(crate) fn disk_state(conn: ConnId, node: u64, state: &DiskState) -> Result<Row, Failure> {
     let mut p = Packer::new();
     // The ID only distinguishes disks, so 63 bits are enough.
     p.conn(conn).uint(node).uint(state.disk >> 1);
@@ -254,18 +254,18 @@ pub fn configure(
 }
 
 /// The rules' address for the NameNode with this nonce.
-pub fn peer_addr(nonce: u64) -> String {
+pub(crate) fn peer_addr(nonce: u64) -> String {
     format!("n{nonce}")
 }
 
 /// The inverse of [`peer_addr`].
-pub fn peer_nonce(addr: &[u8]) -> Option<u64> {
+pub(crate) fn peer_nonce(addr: &[u8]) -> Option<u64> {
     let digits = addr.strip_prefix(b"n")?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// The packed value in a packed vote, which is a list of a ballot and a value.
-pub fn vote_value(vote: &[u8]) -> Option<&[u8]> {
+pub(crate) fn vote_value(vote: &[u8]) -> Option<&[u8]> {
     let items = vote.strip_prefix(&[LIST])?;
     let (_ballot, rest) = packed::split_first(items);
     let (value, end) = packed::split_first(rest);
@@ -279,7 +279,7 @@ pub(crate) fn voted_slot(vote: &Row) -> Option<u64> {
 }
 
 /// Whether the ballot, slots and counts in another NameNode's message are small enough for the rules' arithmetic.
-pub fn is_in_range(message: &Relation, row: &Row) -> bool {
+pub(crate) fn is_in_range(message: &Relation, row: &Row) -> bool {
     let mut rest = row.as_bytes();
     let last = message.columns.len().saturating_sub(1);
     message.columns.iter().enumerate().all(|(at, column)| {
@@ -300,7 +300,7 @@ pub fn is_in_range(message: &Relation, row: &Row) -> bool {
     })
 }
 
-pub fn be(nonce: u64, founder: bool) -> Row {
+pub(crate) fn be(nonce: u64, founder: bool) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce)), Value::Bool(founder)])
 }
 
@@ -311,7 +311,7 @@ pub fn nothing(slot: u64) -> Row {
     Row::new(&[Value::Int(slot), batch])
 }
 
-pub fn confirm(reads: usize) -> Row {
+pub(crate) fn confirm(reads: usize) -> Row {
     Row::new(&[Value::Int(i64::try_from(reads).unwrap_or(i64::MAX))])
 }
 
@@ -328,7 +328,7 @@ pub fn state(slot: u64, digest: u64) -> Row {
 }
 
 /// The event `quits` for the NameNode with this nonce.
-pub fn quits(nonce: u64) -> Row {
+pub(crate) fn quits(nonce: u64) -> Row {
     Row::new(&[Value::addr(peer_addr(nonce))])
 }
 

@@ -13,7 +13,6 @@ pub fn row(values: &[Value]) -> String {
 }
 
 /// Like [`row`], for a packed row. Integers and ordinary strings are written without allocating a value.
-#[doc(hidden)]
 pub fn packed_row(row: &Row) -> String {
     let mut rest = row.as_bytes();
     let mut json = Vec::with_capacity(rest.len() + 32);
@@ -28,8 +27,7 @@ pub fn packed_row(row: &Row) -> String {
 }
 
 /// [`packed_row`] of each row.
-#[doc(hidden)]
-pub fn packed_rows(rows: &[Row]) -> Vec<String> {
+pub(crate) fn packed_rows(rows: &[Row]) -> Vec<String> {
     rows.iter().map(packed_row).collect()
 }
 

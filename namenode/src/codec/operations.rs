@@ -16,7 +16,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// A run takes no more requests once their total cost reaches this. It equals `whole_run()` in the rules.
-pub const MAX_RUN_STEPS: usize = 1_024;
+pub(crate) const MAX_RUN_STEPS: usize = 1_024;
 
 /// The longest path in bytes, as on Linux.
 const MAX_PATH: usize = 4096;
@@ -184,7 +184,7 @@ fn without_secrets(op: &Op) -> Cow<'_, Op> {
 
 impl Call {
     /// Binds a command. `inodes` is present if the client has a restricted certificate.
-    pub fn command(op: &Op, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
+    pub(crate) fn command(op: &Op, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
         let bind = |op: &Op| {
             Call::bind(
                 Encoder::run(&*without_secrets(op), inodes)?,
@@ -201,7 +201,7 @@ impl Call {
     }
 
     /// Binds a read request. Its numbers are clamped instead of rejected, because `u64::MAX` asks for everything.
-    pub fn read(op: &ReadOp, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
+    pub(crate) fn read(op: &ReadOp, inodes: Option<InodeMap<'_>>) -> Result<Call, Failure> {
         let mut wire = Encoder::run(op, inodes)?;
         wire.clamped = false;
         Call::bind(wire, inodes.is_some())
@@ -264,12 +264,12 @@ impl Call {
     }
 
     /// The privilege that `rules/access.olg` checks.
-    pub fn privilege(&self) -> Result<Value, Failure> {
+    pub(crate) fn privilege(&self) -> Result<Value, Failure> {
         self.eval(&self.declaration.privilege)
     }
 
     /// The estimated cost; see [`super::steps`].
-    pub fn cost(&self) -> usize {
+    pub(crate) fn cost(&self) -> usize {
         let call = self.inner.as_deref().unwrap_or(self);
         let cost = call.eval(&call.declaration.cost).ok();
         let cost = cost.and_then(|cost| usize::try_from(cost.as_int()?).ok());
@@ -277,7 +277,7 @@ impl Call {
     }
 
     /// The operation's own fields in the audit log, as `[key, value]` pairs.
-    pub fn audit(&self) -> Option<Value> {
+    pub(crate) fn audit(&self) -> Option<Value> {
         let call = self.inner.as_deref().unwrap_or(self);
         call.eval(&call.declaration.audit).ok()
     }

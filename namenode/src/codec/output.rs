@@ -396,7 +396,7 @@ fn answer_for(payload: &[u8], inodes: Option<InodeMap<'_>>) -> Result<Answer, Ba
             let attr = from_fields(list(attr)?, inodes)?;
             match packed::list_elements(more) {
                 Some(_) => Answer::Made(attr, decode(more)?),
-                None => Answer::Unlent(attr),
+                None => Answer::Undelegated(attr),
             }
         }
         Some(b"xattrs") => Answer::Xattrs(each(fields, |xattr| {

@@ -24,7 +24,7 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    pub fn new() -> Packer {
+    pub(crate) fn new() -> Packer {
         Packer {
             bytes: Vec::with_capacity(192),
             columns: 0,
@@ -39,13 +39,13 @@ impl Packer {
         }
     }
 
-    pub fn int(&mut self, i: i64) -> &mut Packer {
+    pub(crate) fn int(&mut self, i: i64) -> &mut Packer {
         self.value();
         packed::pack_int(i, &mut self.bytes);
         self
     }
 
-    pub fn uint(&mut self, u: u64) -> &mut Packer {
+    pub(crate) fn uint(&mut self, u: u64) -> &mut Packer {
         let i = i64::try_from(u).unwrap_or_else(|_| {
             self.overflow = true;
             0
@@ -54,19 +54,19 @@ impl Packer {
     }
 
     /// A disk size in bytes, clamped so that sums cannot overflow.
-    pub fn size(&mut self, bytes: u64) -> &mut Packer {
+    pub(crate) fn size(&mut self, bytes: u64) -> &mut Packer {
         self.uint(bytes.min(MAX_DISK))
     }
 
-    pub fn bool(&mut self, b: bool) -> &mut Packer {
+    pub(crate) fn bool(&mut self, b: bool) -> &mut Packer {
         self.values(&[Value::Bool(b)])
     }
 
-    pub fn text(&mut self, bytes: &[u8]) -> &mut Packer {
+    pub(crate) fn text(&mut self, bytes: &[u8]) -> &mut Packer {
         self.values(&[Value::str(bytes)])
     }
 
-    pub fn values(&mut self, values: &[Value]) -> &mut Packer {
+    pub(crate) fn values(&mut self, values: &[Value]) -> &mut Packer {
         for value in values {
             self.value();
             packed::pack(value, &mut self.bytes);
@@ -74,30 +74,30 @@ impl Packer {
         self
     }
 
-    pub fn conn(&mut self, conn: ConnId) -> &mut Packer {
+    pub(crate) fn conn(&mut self, conn: ConnId) -> &mut Packer {
         self.addr(conn.addr(&mut Default::default()))
     }
 
-    pub fn addr(&mut self, addr: impl AsRef<[u8]>) -> &mut Packer {
+    pub(crate) fn addr(&mut self, addr: impl AsRef<[u8]>) -> &mut Packer {
         self.value();
         packed::pack_addr(addr.as_ref(), &mut self.bytes);
         self
     }
 
-    pub fn open(&mut self) -> &mut Packer {
+    pub(crate) fn open(&mut self) -> &mut Packer {
         self.value();
         self.depth += 1;
         self.bytes.push(LIST);
         self
     }
 
-    pub fn close(&mut self) -> &mut Packer {
+    pub(crate) fn close(&mut self) -> &mut Packer {
         self.depth = self.depth.saturating_sub(1);
         self.bytes.push(LIST_END);
         self
     }
 
-    pub fn ints(&mut self, items: impl IntoIterator<Item = u64>) -> &mut Packer {
+    pub(crate) fn ints(&mut self, items: impl IntoIterator<Item = u64>) -> &mut Packer {
         self.open();
         for i in items {
             self.uint(i);
@@ -126,7 +126,7 @@ impl Packer {
         self.int(-1).close()
     }
 
-    pub fn row(self) -> Result<Row, Failure> {
+    pub(crate) fn row(self) -> Result<Row, Failure> {
         if self.overflow {
             return Err(out_of_range());
         }

@@ -50,7 +50,7 @@ impl PeerEvents {
     ///
     /// # Errors
     /// An event has other columns in the peer's rules.
-    pub fn translate(
+    pub(crate) fn translate(
         &self,
         theirs: &[PeerEvent],
     ) -> Result<BTreeMap<u32, Option<RelId>>, RulesMismatch> {

@@ -3,7 +3,7 @@
 use super::hello;
 use super::input::{self, Numbers};
 use super::output::{self, Cluster, Sent};
-use super::{ConnId, PeerEvents, errno, json, steps};
+use super::{ConnId, PeerEvents, errno, json, operations};
 use boomfs_io::trust::Principal;
 use boomfs_wire::*;
 use overlog::ir::{RelId, Relation, Type};
@@ -36,19 +36,27 @@ fn at(base: u64, path: &[&str]) -> At {
     }
 }
 
+fn command_cost(op: &Op) -> usize {
+    operations::Call::command(op, None).map_or(0, |call| call.cost())
+}
+
+fn read_cost(op: &ReadOp) -> usize {
+    operations::Call::read(op, None).map_or(0, |call| call.cost())
+}
+
 /// The row and cost of a request in JSON, or its errno.
 fn encoded(json: &str) -> String {
     let (row, cost, header) = match serde_json::from_str::<Op>(json) {
         Ok(op) => (
             input::request(numbers(), &caller(), &op, None),
-            steps::of_command(&op),
+            command_cost(&op),
             r#"[1, @"c11", 20, 3, 2, 1000, 100, [4, 27], "#,
         ),
         Err(_) => {
             let op = serde_json::from_str(json).expect(json);
             (
                 input::ask(CONN, -5, &caller(), &op),
-                steps::of_read(&op),
+                read_cost(&op),
                 r#"[@"c11", -5, 1000, 100, [4, 27], "#,
             )
         }
@@ -190,11 +198,11 @@ fn non_request_events_are_encoded() {
 #[test]
 fn certificate_id_zero_is_refused() {
     let asks = |number| {
-        let part = part::MOUNT.to_owned();
+        let role = role::MOUNT.to_owned();
         let new = hello::Enrollment {
             shown: None,
             token: b"token",
-            wanted: &Principal { part, number },
+            wanted: &Principal { role, number },
             key: b"key",
         };
         hello::enrollment(1, CONN, new).map_err(|failure| failure.errno)
@@ -207,7 +215,7 @@ fn certificate_id_zero_is_refused() {
 fn expensive_requests_use_more_of_the_run_budget() {
     let locate = |length| {
         let (ino, offset) = (Ino(1), 0);
-        steps::of_read(&ReadOp::Locate {
+        read_cost(&ReadOp::Locate {
             ino,
             offset,
             length,
@@ -215,11 +223,11 @@ fn expensive_requests_use_more_of_the_run_budget() {
     };
     // What clients ask for first: a run takes many of them.
     assert_eq!(locate(16 << 20), 16);
-    assert_eq!(locate(u64::MAX), steps::MOST / 4);
-    let status = steps::of_read(&ReadOp::Status);
-    assert_eq!(status, steps::MOST);
+    assert_eq!(locate(u64::MAX), operations::MAX_RUN_STEPS / 4);
+    let status = read_cost(&ReadOp::Status);
+    assert_eq!(status, operations::MAX_RUN_STEPS);
     let punch = |from, to| {
-        steps::of_command(&Op::Punch {
+        command_cost(&Op::Punch {
             ino: Ino(1),
             from,
             to,
@@ -227,7 +235,7 @@ fn expensive_requests_use_more_of_the_run_budget() {
     };
     assert!(punch(0, 1 << 40) > punch(1 << 40, (1 << 40) + 4096));
     let rename = |from: &[&str], to: &[&str]| {
-        steps::of_command(&Op::Rename {
+        command_cost(&Op::Rename {
             from: at(1, from),
             to: at(1, to),
             no_replace: false,
@@ -237,7 +245,7 @@ fn expensive_requests_use_more_of_the_run_budget() {
     assert_eq!(rename(&["a"], &["b"]), 0);
     // HDFS clients always send whole paths.
     let whole_paths = rename(&["a", "b", "c"], &["a", "b", "d"]);
-    assert!((12..=16).contains(&(steps::MOST / whole_paths)));
+    assert!((12..=16).contains(&(operations::MAX_RUN_STEPS / whole_paths)));
 }
 
 /// The rules count on from what others say.
@@ -318,7 +326,7 @@ fn unencodable_requests_are_refused() {
     assert_eq!(
         errno(Op::MakeToken {
             digest: "d".to_owned(),
-            part: part::MOUNT.to_owned(),
+            role: role::MOUNT.to_owned(),
             life_ns: 1 << 62,
             limits: None,
         }),
@@ -556,7 +564,7 @@ fn payloads_become_answers() {
         (Value::list([]), Answer::Done),
         (
             tagged("attr", &[attr_value(), "kept".into()]),
-            Answer::Unlent(attr()),
+            Answer::Undelegated(attr()),
         ),
         (
             tagged(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The descriptions by relation name.
-pub fn all() -> &'static BTreeMap<&'static str, Description> {
+pub(crate) fn all() -> &'static BTreeMap<&'static str, Description> {
     static ALL: LazyLock<BTreeMap<&str, Description>> =
         LazyLock::new(|| parse(include_str!("descriptions.txt")));
     &ALL

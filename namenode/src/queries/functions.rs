@@ -9,7 +9,7 @@ use overlog::functions::{EvalError, Function};
 use overlog::ir::Type::{Any, Bool, Float, Int, Str};
 
 /// All functions, for a query that starts at `now_ns`.
-pub fn all(now_ns: i64) -> Vec<Function> {
+pub(crate) fn all(now_ns: i64) -> Vec<Function> {
     vec![
         Function::new("now", &[], Int, move |_| Ok(Value::Int(now_ns))),
         Function::new("date", &[Str], Int, |args| {

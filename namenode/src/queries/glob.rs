@@ -6,7 +6,7 @@ use overlog::functions::EvalError;
 const MAX_WORK: usize = 1 << 22;
 
 /// Whether the whole text matches.
-pub fn matches(mut text: &[u8], mut pattern: &[u8]) -> Result<bool, EvalError> {
+pub(crate) fn matches(mut text: &[u8], mut pattern: &[u8]) -> Result<bool, EvalError> {
     if text.len().saturating_mul(pattern.len()) > MAX_WORK {
         return Err(EvalError(
             "glob: the text and the pattern are too long".to_owned(),

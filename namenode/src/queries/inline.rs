@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Rewrites the query and its helpers.
-pub fn expand_entries(query: &mut Prepared) {
+pub(crate) fn expand_entries(query: &mut Prepared) {
     let Some(definitions) = Definitions::find(&query.program) else {
         return;
     };

@@ -9,7 +9,7 @@ use overlog::{Node, Prepared, Value, ViewHint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub const SOURCES: [(&str, &str); 4] = [
+pub(crate) const SOURCES: [(&str, &str); 4] = [
     ("queries/snapshots.olg", include_str!("snapshots.olg")),
     (
         "queries/snapshot_space.olg",
@@ -59,12 +59,12 @@ const EVALUATED_FIRST: [&str; 11] = [
 ];
 
 /// Whether a query may need the views of [`SOURCES`]. Other queries do not compile them.
-pub fn may_be_used_by(text: &str) -> bool {
+pub(crate) fn may_be_used_by(text: &str) -> bool {
     text.contains("snapshot") || text.contains("sys_")
 }
 
 /// Fails if a query selects snapshots. Outside a NameNode, it would silently describe the present.
-pub fn refuse_selection(program: &Program) -> Result<(), String> {
+pub(crate) fn refuse_selection(program: &Program) -> Result<(), String> {
     let mut facts = ["at_snapshot", "compare_snapshots"].into_iter();
     facts.find(|name| program.find(name).is_some()).map_or(Ok(()), |name| {
         Err(format!(
@@ -104,7 +104,7 @@ fn pass_facts(
 ///
 /// # Errors
 /// A fact is malformed or missing, or its snapshot does not exist.
-pub fn select_snapshots(node: &mut Node, query: &mut Prepared) -> Result<(), String> {
+pub(crate) fn select_snapshots(node: &mut Node, query: &mut Prepared) -> Result<(), String> {
     let Some(comparison) = query.program.find("requested_comparison") else {
         return Ok(());
     };

@@ -4,7 +4,7 @@ use overlog::ir::{Arg, Atom, Program, RelId, Rule, Term, VarId};
 use overlog::visit::{atom_vars, atoms};
 
 /// Views of `past.olg`.
-pub struct Shortcuts {
+pub(crate) struct Shortcuts {
     inode: RelId,
     dentry: RelId,
     dirstat: RelId,
@@ -27,7 +27,7 @@ fn var_at(atom: &Atom, column: usize) -> Option<VarId> {
 
 impl Shortcuts {
     /// `file` is the snapshot's copy of that view.
-    pub fn find(program: &Program, file: Option<RelId>) -> Option<Shortcuts> {
+    pub(crate) fn find(program: &Program, file: Option<RelId>) -> Option<Shortcuts> {
         Some(Shortcuts {
             inode: program.find("past_view_inode")?,
             dentry: program.find("past_view_dentry")?,
@@ -41,7 +41,7 @@ impl Shortcuts {
         })
     }
 
-    pub fn apply(&self, rule: &mut Rule) {
+    pub(crate) fn apply(&self, rule: &mut Rule) {
         let body = rule.body.clone();
         let occurs = |var: Option<VarId>, places: &[(Option<RelId>, usize)]| {
             let is_at = |atom: &Atom, (rel, column): &(Option<RelId>, usize)| {

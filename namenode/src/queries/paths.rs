@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 const NORMALIZE: &str = "normalize_path";
 
-pub fn function() -> Function {
+pub(crate) fn function() -> Function {
     Function::new(NORMALIZE, &[Type::Str], Type::Str, |args| {
         let path = args.first().cloned().unwrap_or_else(|| Value::str(""));
         Ok(normalized(&path).unwrap_or(path))
@@ -35,7 +35,7 @@ fn has_unusual_path(value: &Value) -> bool {
 }
 
 /// Normalizes the constants that the query and its helpers use as paths of the host's relations.
-pub fn normalize_constants(query: &mut Prepared) {
+pub(crate) fn normalize_constants(query: &mut Prepared) {
     let own = query.rule.span.source;
     let program = Arc::make_mut(&mut query.program);
     let mut rules = std::mem::take(&mut program.rules);

@@ -60,7 +60,7 @@ fn compile(pattern: &[u8]) -> Result<Regex, String> {
 }
 
 /// The functions for one query.
-pub fn all() -> Vec<Function> {
+pub(crate) fn all() -> Vec<Function> {
     let patterns = Arc::<Patterns>::default();
     let function = |name: &str, result, f: fn(&Regex, &[u8]) -> Value| {
         let patterns = Arc::clone(&patterns);

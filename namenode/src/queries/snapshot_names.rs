@@ -13,7 +13,7 @@ const LIMITS: Limits = Limits {
 };
 
 /// The IDs of snapshots of one directory. After the first, one may stand for the present.
-pub fn resolve(node: &mut Node, given: &[Value]) -> Result<Vec<Value>, String> {
+pub(crate) fn resolve(node: &mut Node, given: &[Value]) -> Result<Vec<Value>, String> {
     let mut candidates = Vec::new();
     for (position, one) in given.iter().enumerate() {
         let is_present = position > 0 && *one == PRESENT;

@@ -9,7 +9,7 @@ const PROBLEM: &str =
     "totals over inode include the files in the trash; use entry, or add the condition Nlink > 0";
 
 /// Fails if a query would count such files and the trash has entries.
-pub fn refuse_totals_with_trash(
+pub(crate) fn refuse_totals_with_trash(
     node: &mut Node,
     query: &Prepared,
     text: &str,

@@ -21,7 +21,7 @@ const MAX_UNAUTHENTICATED: usize = 1024;
 const MAX_UNAUTHENTICATED_PER_HOST: usize = MAX_UNAUTHENTICATED / 4;
 
 /// Accepts connections until it is dropped.
-pub async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
+pub(crate) async fn accept(context: Arc<Context>, listener: Arc<Listener>) {
     // Random upper bits keep connection IDs distinct across NameNodes and restarts.
     let mut last = (context.io.random_u64() >> 32) << 32;
     let strangers = UnauthenticatedSlots::new(MAX_UNAUTHENTICATED, MAX_UNAUTHENTICATED_PER_HOST);
@@ -75,7 +75,7 @@ async fn serve(
         reject(&context, stream, stranger, errno::EACCES, why).await;
         return;
     }
-    let is_other = |principal: &&Principal| principal.part != role::NAMENODE;
+    let is_other = |principal: &&Principal| principal.role != role::NAMENODE;
     let principal = stream.met().badge().filter(is_other);
     let share = principal.map(|principal| known.take(principal.number));
     if matches!(share, Some(None)) {

@@ -16,13 +16,13 @@ use std::cell::RefCell;
 
 /// The limits of a user or guest certificate, and the key of its inode numbers.
 #[derive(Clone, Debug)]
-pub struct Restriction {
+pub(crate) struct Restriction {
     limits: Limits,
     key: MacKey,
 }
 
 impl Restriction {
-    pub fn new(limits: Limits, key: MacKey) -> Restriction {
+    pub(crate) fn new(limits: Limits, key: MacKey) -> Restriction {
         Restriction { limits, key }
     }
 
@@ -31,7 +31,7 @@ impl Restriction {
     }
 
     /// The number that the client sees for an inode.
-    pub fn shown(&self, ino: Ino) -> Ino {
+    pub(crate) fn shown(&self, ino: Ino) -> Ino {
         match ino {
             ino if ino == self.root() => Ino::ROOT,
             Ino(0) => ino,
@@ -40,7 +40,7 @@ impl Restriction {
     }
 
     /// The inverse of [`Restriction::shown`]. A guessed number maps to an inode that does not exist.
-    pub fn real(&self, ino: Ino) -> Ino {
+    pub(crate) fn real(&self, ino: Ino) -> Ino {
         match ino {
             Ino::ROOT => self.root(),
             Ino(0) => ino,
@@ -49,7 +49,7 @@ impl Restriction {
     }
 
     /// The parent of a listed directory may be outside the exported subtree, where no inode must get a number.
-    pub fn hide_parent(&self, message: &mut FromNameNode) {
+    pub(crate) fn hide_parent(&self, message: &mut FromNameNode) {
         if let FromNameNode::ReadAnswered { result, .. } = message
             && let Ok(Answer::Entries { parent, .. }) = result
             && self.limits.dir != Ino(0)
@@ -61,7 +61,7 @@ impl Restriction {
 
 /// The authenticated peer of a connection.
 #[derive(Clone, Copy)]
-pub struct Requester<'a> {
+pub(crate) struct Requester<'a> {
     /// The role in its certificate; empty in an insecure cluster.
     pub role: &'a str,
     pub restriction: Option<&'a Restriction>,
@@ -69,7 +69,7 @@ pub struct Requester<'a> {
 
 impl Requester<'_> {
     /// Binds a command to its declaration, with real inode numbers.
-    pub fn command(self, op: &Op) -> Result<Call, Failure> {
+    pub(crate) fn command(self, op: &Op) -> Result<Call, Failure> {
         match self.restriction {
             Some(restriction) => Call::command(op, Some(&|ino| restriction.real(ino))),
             None => Call::command(op, None),
@@ -77,7 +77,7 @@ impl Requester<'_> {
     }
 
     /// Binds a read request to its declaration, with real inode numbers.
-    pub fn read(self, op: &ReadOp) -> Result<Call, Failure> {
+    pub(crate) fn read(self, op: &ReadOp) -> Result<Call, Failure> {
         match self.restriction {
             Some(restriction) => Call::read(op, Some(&|ino| restriction.real(ino))),
             None => Call::read(op, None),
@@ -85,7 +85,7 @@ impl Requester<'_> {
     }
 
     /// Checks a request. `caller` becomes the effective identity even if the request is denied.
-    pub fn authorize(self, call: &Call, caller: &mut Caller) -> Result<(), Failure> {
+    pub(crate) fn authorize(self, call: &Call, caller: &mut Caller) -> Result<(), Failure> {
         self.check(call.privilege()?, &call.paths, caller)?;
         match &call.inner {
             Some(inner) => self.authorize(inner, caller),
@@ -93,12 +93,12 @@ impl Requester<'_> {
         }
     }
 
-    pub fn authorize_query(self) -> Result<(), Failure> {
+    pub(crate) fn authorize_query(self) -> Result<(), Failure> {
         self.check("query".into(), &[], &mut Caller::default())
     }
 
     /// Checks that the certificate is an administrator's, whatever the user.
-    pub fn authorize_admin(self) -> Result<(), Failure> {
+    pub(crate) fn authorize_admin(self) -> Result<(), Failure> {
         self.check("admin".into(), &[], &mut Caller::default())
     }
 

@@ -124,7 +124,7 @@ struct Rejections {
 
 /// Tracks commands until they are answered, then logs them.
 #[derive(Debug)]
-pub struct Audit {
+pub(crate) struct Audit {
     asked: Mutex<Pending>,
     /// The paths of new directories, for delegated commands inside them that arrive before the mkdir is applied.
     made: Mutex<HashMap<i64, String>>,
@@ -136,7 +136,7 @@ pub struct Audit {
 
 impl Audit {
     /// Starts appending to a file. If the file is moved away, a new one is created.
-    pub fn start(io: &Io, path: &Path) -> Audit {
+    pub(crate) fn start(io: &Io, path: &Path) -> Audit {
         let (lines, to_write) = mpsc::channel(MAX_QUEUED);
         let audit = Audit::new(lines);
         let waiting = Arc::clone(&audit.waiting);
@@ -159,7 +159,7 @@ impl Audit {
     }
 
     /// Starts the line for a row of `request`. `call` supplies the operation's declared fields.
-    pub fn begin_command(
+    pub(crate) fn begin_command(
         &self,
         conn: ConnId,
         from: &str,
@@ -213,7 +213,7 @@ impl Audit {
     }
 
     /// The base inodes of the commands that are about to run.
-    pub fn base_inodes(&self, commands: &[(ConnId, u64)]) -> BTreeSet<i64> {
+    pub(crate) fn base_inodes(&self, commands: &[(ConnId, u64)]) -> BTreeSet<i64> {
         let asked = self.asked();
         let lines = commands
             .iter()
@@ -223,7 +223,7 @@ impl Audit {
     }
 
     /// Makes the commands' paths absolute, given the paths of their base inodes.
-    pub fn resolve_paths(&self, commands: &[(ConnId, u64)], paths: HashMap<i64, String>) {
+    pub(crate) fn resolve_paths(&self, commands: &[(ConnId, u64)], paths: HashMap<i64, String>) {
         let mut asked = self.asked();
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if made.len() > MAX_NEW_DIRS {
@@ -259,7 +259,7 @@ impl Audit {
     }
 
     /// Completes the line of an answered command.
-    pub fn finish_command(
+    pub(crate) fn finish_command(
         &self,
         conn: ConnId,
         seq: u64,
@@ -277,7 +277,7 @@ impl Audit {
     }
 
     /// Logs the result of a certificate request. `shown` is the certificate that the peer presented.
-    pub fn log_enrollment(
+    pub(crate) fn log_enrollment(
         &self,
         new: &Enrollment,
         shown: Option<&Principal>,
@@ -289,7 +289,7 @@ impl Audit {
             ("from", json!(new.from)),
             ("certificate", json!(shown.map(|peer| peer.number))),
             ("op", json!("admit")),
-            ("part", json!(new.badge.part)),
+            ("part", json!(new.badge.role)),
             ("number", json!(new.badge.number)),
         ] {
             line.insert(name.to_owned(), value);
@@ -308,7 +308,7 @@ impl Audit {
     }
 
     /// Logs a request for a backup. `key`: it includes the CA's private key.
-    pub fn log_backup(
+    pub(crate) fn log_backup(
         &self,
         from: &str,
         principal: Option<&Principal>,
@@ -350,7 +350,7 @@ impl Audit {
     }
 
     /// Logs the unanswered commands of a closed connection. They may or may not have been applied.
-    pub fn ends(&self, conn: ConnId, now_ns: i64) {
+    pub(crate) fn ends(&self, conn: ConnId, now_ns: i64) {
         let mut asked = self.asked();
         let left = asked.lines.remove(&conn).unwrap_or_default();
         left.values().for_each(|line| asked.forget(Some(line)));
@@ -443,7 +443,7 @@ mod tests {
         let conn = ConnId(1);
         let make_token = Op::MakeToken {
             digest: "secret".to_owned(),
-            part: role::MOUNT.to_owned(),
+            role: role::MOUNT.to_owned(),
             life_ns: 1,
             limits: None,
         };
@@ -474,9 +474,9 @@ mod tests {
     #[test]
     fn issued_and_refused_certificates_are_logged() {
         let (audit, mut lines) = audit();
-        let part = role::MOUNT.to_owned();
+        let role = role::MOUNT.to_owned();
         let new = Enrollment {
-            badge: Principal { part, number: 77 },
+            badge: Principal { role, number: 77 },
             key: Vec::new(),
             from: "a:1".to_owned(),
         };
@@ -527,7 +527,7 @@ mod tests {
         let audit = Audit::new(sender);
         let new = Enrollment {
             badge: Principal {
-                part: "x".to_owned(),
+                role: "x".to_owned(),
                 number: 7,
             },
             key: Vec::new(),

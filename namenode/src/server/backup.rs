@@ -14,7 +14,7 @@ const SLICE: usize = 1_000;
 const MAX_QUEUED: usize = 4;
 
 /// The replicated tables at one moment.
-pub struct Tables {
+pub(crate) struct Tables {
     /// Their names and numbers of columns.
     pub about: Vec<(String, u32)>,
     pub digest: Digest,
@@ -23,7 +23,7 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub fn of(rules: &Rules) -> Tables {
+    pub(crate) fn of(rules: &Rules) -> Tables {
         let (rels, _) = durable_tables(&rules.program);
         let about = |rel: &RelId| {
             let relation = rules.program.relation(*rel);
@@ -39,7 +39,7 @@ impl Tables {
     }
 
     /// The next slice: an index into `about`, and rows of that table, possibly none.
-    pub fn slice(&mut self) -> Option<(u32, Vec<Row>)> {
+    pub(crate) fn slice(&mut self) -> Option<(u32, Vec<Row>)> {
         let (rel, rows) = self.snapshot.step(SLICE)?;
         let (table, _) = (0..).zip(&self.rels).find(|(_, known)| **known == rel)?;
         Some((table, rows))
@@ -48,7 +48,7 @@ impl Tables {
 
 /// A snapshot as the connection receives it.
 #[derive(Debug)]
-pub struct Source {
+pub(crate) struct Source {
     pub slot: u64,
     pub tables: Vec<(String, u32)>,
     pub digest: Digest,
@@ -57,11 +57,11 @@ pub struct Source {
 
 /// A request for a snapshot. The engine drops it if this NameNode is not the leader.
 #[derive(Debug)]
-pub struct Request(pub oneshot::Sender<Source>);
+pub(crate) struct Request(pub oneshot::Sender<Source>);
 
 impl Request {
     /// Takes the snapshot, and reads it in a task on the engine's thread that ends when the receiver is dropped.
-    pub fn serve(self, rules: &Rules, slot: u64) {
+    pub(crate) fn serve(self, rules: &Rules, slot: u64) {
         let mut tables = Tables::of(rules);
         let (sender, slices) = mpsc::channel(MAX_QUEUED);
         let _ = self.0.send(Source {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Issues block access tokens.
 #[derive(Debug)]
-pub struct BlockTokens {
+pub(crate) struct BlockTokens {
     root: MacKey,
     period_ns: u64,
     /// A period and its cached keys.
@@ -25,7 +25,7 @@ pub struct BlockTokens {
 
 /// The recipient and issue time of a token.
 #[derive(Clone, Copy, Debug)]
-pub struct Recipient {
+pub(crate) struct Recipient {
     /// Certificate ID.
     pub number: u64,
     /// Wall clock, ns.
@@ -34,7 +34,7 @@ pub struct Recipient {
 
 impl BlockTokens {
     /// Derives keys from the cluster's CA, rotating them every `period`.
-    pub fn new(authority: &Authority, period: Duration) -> BlockTokens {
+    pub(crate) fn new(authority: &Authority, period: Duration) -> BlockTokens {
         BlockTokens {
             root: authority.secret_for("grants"),
             period_ns: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1),
@@ -43,7 +43,7 @@ impl BlockTokens {
     }
 
     /// The key period that contains `now_ns`.
-    pub fn period(&self, now_ns: i64) -> u64 {
+    pub(crate) fn period(&self, now_ns: i64) -> u64 {
         u64::try_from(now_ns).unwrap_or(0) / self.period_ns
     }
 
@@ -53,7 +53,7 @@ impl BlockTokens {
     }
 
     /// A DataNode's verification keys for the current period and, to allow for clock skew, the adjacent ones.
-    pub fn keys(&self, node: NodeId, now_ns: i64) -> BlockTokenKeys {
+    pub(crate) fn keys(&self, node: NodeId, now_ns: i64) -> BlockTokenKeys {
         let now = self.period(now_ns);
         let periods = now.saturating_sub(1)..=now.saturating_add(1);
         BlockTokenKeys {
@@ -109,7 +109,7 @@ impl BlockTokens {
     }
 
     /// Attaches a token to every block location in a message, and the secrets to a credential.
-    pub fn add_to(&self, holder: Recipient, message: &mut FromNameNode) {
+    pub(crate) fn add_to(&self, holder: Recipient, message: &mut FromNameNode) {
         match message {
             FromNameNode::Answered { result, .. } | FromNameNode::ReadAnswered { result, .. } => {
                 match result {

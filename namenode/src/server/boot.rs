@@ -50,7 +50,7 @@ const ASK_DEADLINE: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// A NameNode that is ready to serve.
-pub struct Booted {
+pub(crate) struct Booted {
     /// The main loop.
     pub engine: Engine,
     /// State shared by the server's tasks.
@@ -60,7 +60,7 @@ pub struct Booted {
 }
 
 /// Boots from the data directory. A rejected directory is left unchanged.
-pub async fn boot(
+pub(crate) async fn boot(
     io: &Io,
     config: &Config,
     rule_set: &RuleSet,
@@ -353,7 +353,11 @@ impl Rules {
     ///
     /// # Errors
     /// The rules lack a required event, or a view cannot be built.
-    pub fn new(planned: &Planned, nonce: u64, metrics: Arc<Metrics>) -> Result<Rules, ServerError> {
+    pub(crate) fn new(
+        planned: &Planned,
+        nonce: u64,
+        metrics: Arc<Metrics>,
+    ) -> Result<Rules, ServerError> {
         let program = Arc::clone(planned.program());
         let (inputs, outputs) = (Inputs::find(&program)?, Outputs::find(&program)?);
         let observed = Observed::find(&program)?;

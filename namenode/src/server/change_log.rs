@@ -19,7 +19,7 @@ const PART_DEADLINE: Duration = Duration::from_secs(5);
 const PART_BYTES: usize = 256 << 10;
 
 /// Runs until it is aborted.
-pub async fn maintain(context: Arc<Context>) {
+pub(crate) async fn maintain(context: Arc<Context>) {
     let (io, store) = (&context.io, &context.changes);
     store.remove_temporary_files().await;
     let write = async {
@@ -99,7 +99,7 @@ async fn fetch_from(context: &Context, nonce: u64, host: &str) -> Result<(), Str
 }
 
 /// Sends the first file that has any of these slots, or nothing.
-pub async fn send(store: &ChangeStore, slots: RangeInclusive<u64>, conn: &Conn) {
+pub(crate) async fn send(store: &ChangeStore, slots: RangeInclusive<u64>, conn: &Conn) {
     let chunk = store.read(*slots.start(), *slots.end()).await;
     let file = match chunk.map(|chunk| chunk.map(|chunk| chunk.encode(store.cluster))) {
         Ok(None) => Vec::new(),

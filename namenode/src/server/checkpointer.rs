@@ -70,7 +70,7 @@ impl Interval {
 }
 
 /// Schedules and writes checkpoints.
-pub struct Checkpointer {
+pub(crate) struct Checkpointer {
     configured: Interval,
     tables: Vec<RelId>,
     /// Names and numbers of columns.
@@ -104,7 +104,7 @@ struct Running {
 
 impl Checkpointer {
     /// For the durable tables of a program.
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         program: &Program,
         store: &Store,
@@ -141,7 +141,7 @@ impl Checkpointer {
     }
 
     /// Whether the writer can take another slice or has finished.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.running.as_ref().is_some_and(|r| {
             r.task.is_finished()
                 || r.pieces
@@ -151,12 +151,12 @@ impl Checkpointer {
     }
 
     /// Makes the next checkpoint due now.
-    pub fn request(&mut self) {
+    pub(crate) fn request(&mut self) {
         self.requested = true;
     }
 
     /// Counts the log that was replayed at startup toward the interval. Otherwise it would grow with every restart.
-    pub fn note_replayed(&mut self, bytes: u64) {
+    pub(crate) fn note_replayed(&mut self, bytes: u64) {
         self.replayed_bytes = bytes;
     }
 
@@ -169,7 +169,7 @@ impl Checkpointer {
     ///
     /// # Errors
     /// A sync failed, or the checkpoint does not match the state's digest.
-    pub async fn step(
+    pub(crate) async fn step(
         &mut self,
         node: &Node,
         store: &Store,
@@ -289,7 +289,7 @@ impl Checkpointer {
     }
 
     /// Aborts the running checkpoint. The next start removes its files.
-    pub async fn abandon(&mut self) {
+    pub(crate) async fn abandon(&mut self) {
         if let Some(running) = self.running.take() {
             running.task.abort();
             let _ = running.task.await;
@@ -300,7 +300,7 @@ impl Checkpointer {
     ///
     /// # Errors
     /// It cannot be written.
-    pub async fn at_end(
+    pub(crate) async fn at_end(
         &mut self,
         node: &Node,
         store: &Store,
@@ -394,7 +394,7 @@ async fn write(
 }
 
 /// The tables that checkpoints hold: the replicated ones and the local ones.
-pub fn durable_tables(program: &Program) -> (Vec<RelId>, Vec<RelId>) {
+pub(crate) fn durable_tables(program: &Program) -> (Vec<RelId>, Vec<RelId>) {
     let (mut replicated, mut local) = (Vec::new(), Vec::new());
     for (i, relation) in program.relations.iter().enumerate() {
         let Ok(rel) = u32::try_from(i).map(RelId) else {

@@ -28,7 +28,7 @@ const MESSAGE_SIZE: usize = 64;
 
 /// An entry in the output queue.
 #[derive(Debug)]
-pub enum Item {
+pub(crate) enum Item {
     /// A row of the rules, yet to be encoded.
     Rule(Sent, Row),
     /// A message from the server itself.
@@ -38,12 +38,12 @@ pub enum Item {
 }
 
 impl Item {
-    pub fn message(message: FromNameNode) -> Item {
+    pub(crate) fn message(message: FromNameNode) -> Item {
         Item::Message(Box::new(message))
     }
 
     /// Approximate size in memory, in bytes.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match self {
             Item::Rule(_, row) => MESSAGE_SIZE + row.as_bytes().len(),
             Item::Message(message) => match message.as_ref() {
@@ -69,7 +69,7 @@ impl Item {
 
 /// The state of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Handshake {
+pub(crate) enum Handshake {
     /// Not answered yet.
     Waiting,
     /// A client with this session, or a DataNode with this id.
@@ -80,7 +80,7 @@ pub enum Handshake {
 
 /// A certificate request.
 #[derive(Debug)]
-pub struct Enrollment {
+pub(crate) struct Enrollment {
     /// The requested principal.
     pub badge: Principal,
     /// The public key to certify.
@@ -91,7 +91,7 @@ pub struct Enrollment {
 
 /// A connection, shared by its reader, its writer and the outbox.
 #[derive(Debug)]
-pub struct Conn {
+pub(crate) struct Conn {
     pub id: ConnId,
     /// Its input queue, shared by all connections of one certificate.
     pub line: u64,
@@ -105,7 +105,7 @@ pub struct Conn {
     /// Only the leader may serve this connection.
     needs_leader: AtomicBool,
     handshake: watch::Sender<Handshake>,
-    newcomer: OnceLock<Enrollment>,
+    enrollment: OnceLock<Enrollment>,
     restriction: OnceLock<Restriction>,
 }
 
@@ -119,7 +119,7 @@ struct Out {
 
 impl Conn {
     /// Creates a connection whose queued output also counts toward `of_all`.
-    pub fn new(id: ConnId, line: u64, of_all: Arc<AtomicUsize>) -> Conn {
+    pub(crate) fn new(id: ConnId, line: u64, of_all: Arc<AtomicUsize>) -> Conn {
         Conn {
             id,
             line,
@@ -129,39 +129,39 @@ impl Conn {
             freed: Notify::new(),
             needs_leader: AtomicBool::new(false),
             handshake: watch::Sender::new(Handshake::Waiting),
-            newcomer: OnceLock::new(),
+            enrollment: OnceLock::new(),
             restriction: OnceLock::new(),
         }
     }
 
     /// Marks the connection as one that only the leader may serve.
-    pub fn set_needs_leader(&self) {
+    pub(crate) fn set_needs_leader(&self) {
         self.needs_leader.store(true, Ordering::SeqCst);
     }
 
     /// See [`Conn::set_needs_leader`].
-    pub fn needs_leader(&self) -> bool {
+    pub(crate) fn needs_leader(&self) -> bool {
         self.needs_leader.load(Ordering::SeqCst)
     }
 
     /// Records a certificate request.
-    pub fn set_enrollment(&self, newcomer: Enrollment) {
+    pub(crate) fn set_enrollment(&self, enrollment: Enrollment) {
         // Cannot fail: a connection has only one handshake.
-        let _ = self.newcomer.set(newcomer);
+        let _ = self.enrollment.set(enrollment);
     }
 
     /// The certificate request, if any.
-    pub fn enrollment(&self) -> Option<&Enrollment> {
-        self.newcomer.get()
+    pub(crate) fn enrollment(&self) -> Option<&Enrollment> {
+        self.enrollment.get()
     }
 
     /// Sets the limits of a restricted certificate, once, before the welcome.
-    pub fn set_restriction(&self, restriction: Restriction) {
+    pub(crate) fn set_restriction(&self, restriction: Restriction) {
         let _ = self.restriction.set(restriction);
     }
 
     /// The limits of the peer's certificate, if it is restricted.
-    pub fn restriction(&self) -> Option<&Restriction> {
+    pub(crate) fn restriction(&self) -> Option<&Restriction> {
         self.restriction.get()
     }
 
@@ -170,12 +170,12 @@ impl Conn {
     }
 
     /// Queues an item without waiting.
-    pub fn push(&self, item: Item) {
+    pub(crate) fn push(&self, item: Item) {
         self.push_all(vec![item]);
     }
 
     /// Queues items that are to be written together.
-    pub fn push_all(&self, items: Vec<Item>) {
+    pub(crate) fn push_all(&self, items: Vec<Item>) {
         {
             let mut out = self.out();
             for item in items {
@@ -203,17 +203,17 @@ impl Conn {
     }
 
     /// Bytes that wait to be written.
-    pub fn unwritten(&self) -> usize {
+    pub(crate) fn unwritten(&self) -> usize {
         self.out().bytes
     }
 
     /// Whether the queued output is within the soft limit.
-    pub fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.out().bytes <= SOFT_LIMIT
     }
 
     /// Waits until the queued output is within the soft limit or the connection ends.
-    pub async fn wait_for_capacity(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         // The writer has a deadline for each write, so this ends.
         while !self.has_capacity() && !self.has_ended() {
             self.freed.notified().await;
@@ -221,12 +221,12 @@ impl Conn {
     }
 
     /// Watches the handshake state.
-    pub fn handshake(&self) -> watch::Receiver<Handshake> {
+    pub(crate) fn handshake(&self) -> watch::Receiver<Handshake> {
         self.handshake.subscribe()
     }
 
     /// Completes the handshake with a session or DataNode ID.
-    pub fn welcome(&self, id: u64) {
+    pub(crate) fn welcome(&self, id: u64) {
         self.handshake.change(|g| {
             let waiting = *g == Handshake::Waiting;
             if waiting {
@@ -237,12 +237,12 @@ impl Conn {
     }
 
     /// Whether nothing more will be written.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.handshake.get() == Handshake::Ended
     }
 
     /// Waits for queued items and takes them all.
-    pub async fn take(&self) -> Vec<Item> {
+    pub(crate) async fn take(&self) -> Vec<Item> {
         loop {
             let items = std::mem::take(&mut self.out().items);
             if !items.is_empty() {
@@ -259,18 +259,18 @@ impl Conn {
     }
 
     /// Releases the budget of bytes that were written or discarded.
-    pub fn written(&self, bytes: usize) {
+    pub(crate) fn written(&self, bytes: usize) {
         self.release(&mut self.out(), bytes);
         self.freed.notify_one();
     }
 
     /// Whether the connection was closed because the peer was not reading.
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.out().slow
     }
 
     /// Nothing more will be written.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut out = self.out();
         out.closed = true;
         out.items = Vec::new();

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 
 /// The time of a run.
-pub fn now(io: &Io) -> Time {
+pub(crate) fn now(io: &Io) -> Time {
     Time {
         wall_ns: io.now_ns(),
         mono_ns: i64::try_from(io.mono_ns()).unwrap_or(i64::MAX),
@@ -34,7 +34,7 @@ pub fn now(io: &Io) -> Time {
 
 /// Whether this NameNode serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// It is the active leader.
     Leads,
     /// It redirects clients to the leader's address, if known.
@@ -43,7 +43,7 @@ pub enum Role {
 
 /// The input events of the rules.
 #[derive(Debug)]
-pub struct Events {
+pub(crate) struct Events {
     pub inputs: Inputs,
     /// The conditions of a command. A server can run other rules than the filesystem's, which lack them.
     pub(super) expected_paths: Option<RelId>,
@@ -55,7 +55,7 @@ pub struct Events {
 
 /// State shared by readers, writers and the engine.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     pub io: Io,
     /// The runtime for computation that must not delay the engine and the connections.
     pub background: Handle,
@@ -93,18 +93,18 @@ pub struct Context {
 
 impl Context {
     /// The cluster information sent in `Welcome`.
-    pub fn about(&self) -> MutexGuard<'_, Cluster> {
+    pub(crate) fn about(&self) -> MutexGuard<'_, Cluster> {
         self.about.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notifies clients and DataNodes if the members, their addresses or the ballot have changed.
-    pub fn refresh_members(&self) {
+    pub(crate) fn refresh_members(&self) {
         self.member_list
             .refresh(&self.peers, || self.about().ballot);
     }
 
     /// A redirect to the leader.
-    pub fn not_leader(&self) -> Item {
+    pub(crate) fn not_leader(&self) -> Item {
         let leader = match self.role.get() {
             Role::Leads => None,
             Role::Follows(leader) => leader,

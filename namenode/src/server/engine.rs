@@ -114,14 +114,14 @@ struct Leadership {
 
 /// How the loop ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub(crate) enum Exit {
     /// A shutdown was requested.
     Stopped,
     /// A newer checkpoint was fetched, and the NameNode must boot from it.
     Reboot,
 }
 
-pub struct Engine {
+pub(crate) struct Engine {
     io: Io,
     pub(super) rules: Rules,
     store: Store,
@@ -168,7 +168,7 @@ pub struct Engine {
 
 impl Engine {
     /// Creates an engine whose state includes all slots up to `applied`.
-    pub fn new(
+    pub(crate) fn new(
         rules: Rules,
         store: Store,
         context: Arc<Context>,
@@ -231,7 +231,10 @@ impl Engine {
     ///
     /// # Errors
     /// The fatal error. No message that depends on a failed write has been sent.
-    pub async fn run(mut self, stopped: &mut watch::Receiver<Stop>) -> Result<Exit, ServerError> {
+    pub(crate) async fn run(
+        mut self,
+        stopped: &mut watch::Receiver<Stop>,
+    ) -> Result<Exit, ServerError> {
         let maintain = boomfs_io::boxed(super::change_log::maintain(self.context.clone()));
         let change_log = self.context.background.spawn(maintain);
         let result = match self.work(stopped).await {
@@ -420,19 +423,19 @@ impl Engine {
     }
 
     /// A run before the loop starts.
-    pub fn first(&mut self, inputs: Vec<(RelId, Row)>) {
+    pub(crate) fn first(&mut self, inputs: Vec<(RelId, Row)>) {
         for (rel, row) in inputs {
             self.feed_one(rel, row);
         }
     }
 
     /// Reports the applied slot to the log.
-    pub fn note_applied(&self) {
+    pub(crate) fn note_applied(&self) {
         self.store.log.set_applied(self.applied);
     }
 
     /// Dispatches the output of the initial run, and notes the size of the log that was replayed after it.
-    pub fn take_start(&mut self, output: Output, replayed_bytes: u64) {
+    pub(crate) fn take_start(&mut self, output: Output, replayed_bytes: u64) {
         self.checkpointer.note_replayed(replayed_bytes);
         self.dispatch(output);
         self.backfill();

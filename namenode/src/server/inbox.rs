@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// Rows that arrive together.
-pub type Rows = Vec<(RelId, Row)>;
+pub(crate) type Rows = Vec<(RelId, Row)>;
 
 /// Queued bytes above which the server stops reading from peers.
 const SOFT_LIMIT: usize = 64 << 20;
@@ -17,7 +17,7 @@ const RUN_BYTES: usize = 4 << 20;
 
 /// Filled by the readers of other NameNodes and by the log's writer, emptied by the engine.
 #[derive(Debug, Default)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
     /// There is something to take.
     work: Notify,
@@ -37,19 +37,19 @@ struct Waiting {
 
 /// Messages of this NameNode to itself.
 #[derive(Debug, Default)]
-pub struct OwnRows {
+pub(crate) struct OwnRows {
     pub rows: Rows,
     /// If they have no effect without a peer's reply: [`Inbox::arrivals`] before the request was sent.
     pub awaits_reply: Option<u64>,
 }
 
 /// Approximate size in memory, in bytes.
-pub fn size(rows: &Rows) -> usize {
+pub(crate) fn size(rows: &Rows) -> usize {
     rows.iter().map(|(_, row)| row.as_bytes().len() + 32).sum()
 }
 
 impl Inbox {
-    pub fn new() -> Arc<Inbox> {
+    pub(crate) fn new() -> Arc<Inbox> {
         Arc::default()
     }
 
@@ -58,14 +58,14 @@ impl Inbox {
     }
 
     /// Queues the messages from one run of another NameNode, without waiting.
-    pub fn push(&self, rows: Rows) {
+    pub(crate) fn push(&self, rows: Rows) {
         let mut waiting = self.lock();
         waiting.arrivals += 1;
         self.add(waiting, rows, true);
     }
 
     /// Queues messages of this NameNode. While they await a reply, they only join the next run that happens anyway.
-    pub fn push_own(&self, own: OwnRows) {
+    pub(crate) fn push_own(&self, own: OwnRows) {
         let waiting = self.lock();
         let is_due = own.awaits_reply != Some(waiting.arrivals);
         self.add(waiting, own.rows, is_due);
@@ -83,12 +83,12 @@ impl Inbox {
     }
 
     /// The number of times that messages have arrived from other NameNodes.
-    pub fn arrivals(&self) -> u64 {
+    pub(crate) fn arrivals(&self) -> u64 {
         self.lock().arrivals
     }
 
     /// Waits until there is room for more from other NameNodes.
-    pub async fn wait_for_capacity(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         loop {
             // Register before checking, so that no notification is missed.
             let freed = self.freed.notified();
@@ -100,7 +100,7 @@ impl Inbox {
     }
 
     /// Takes the messages for one run.
-    pub fn take(&self) -> Rows {
+    pub(crate) fn take(&self) -> Rows {
         let mut waiting = self.lock();
         let (mut all, mut taken) = (Rows::new(), 0);
         while taken < RUN_BYTES
@@ -119,12 +119,12 @@ impl Inbox {
     }
 
     /// Whether a run is due.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.lock().is_due
     }
 
     /// Waits for a message. May wake spuriously.
-    pub async fn work(&self) {
+    pub(crate) async fn work(&self) {
         self.work.notified().await;
     }
 }

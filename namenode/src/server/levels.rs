@@ -22,7 +22,7 @@ struct Relations {
 
 /// Connects the rules for upgrades to the server.
 #[derive(Debug)]
-pub struct Levels {
+pub(crate) struct Levels {
     /// `None` if the server runs other rules than the filesystem's.
     relations: Option<Relations>,
     /// The level for which the rules want the directory's format raised.
@@ -43,7 +43,7 @@ fn check(active: i64) -> Result<i64, ServerError> {
 }
 
 impl Levels {
-    pub fn new(program: &Program) -> Levels {
+    pub(crate) fn new(program: &Program) -> Levels {
         let find = || {
             Some(Relations {
                 rule_level: program.find("rule_level")?,
@@ -61,13 +61,13 @@ impl Levels {
     }
 
     /// The events that [`Levels::observe`] needs.
-    pub fn observed(&self) -> impl Iterator<Item = RelId> {
+    pub(crate) fn observed(&self) -> impl Iterator<Item = RelId> {
         let all = self.relations.iter();
         all.flat_map(|all| [all.activates_level, all.raise_format])
     }
 
     /// The input that describes this release. `rules`: the hash of its rules.
-    pub fn release(&self, rules: u64) -> Option<(RelId, Row)> {
+    pub(crate) fn release(&self, rules: u64) -> Option<(RelId, Row)> {
         let columns = [env!("CARGO_PKG_VERSION"), &format!("{rules:016x}")];
         let row = Row::new(&columns.map(Value::str));
         Some((self.relations?.runs_release, row))
@@ -77,7 +77,7 @@ impl Levels {
     ///
     /// # Errors
     /// This release does not support it.
-    pub fn active(&self, node: &mut Node) -> Result<i64, ServerError> {
+    pub(crate) fn active(&self, node: &mut Node) -> Result<i64, ServerError> {
         let rows = self
             .relations
             .and_then(|all| node.rows(all.rule_level).ok());
@@ -85,7 +85,7 @@ impl Levels {
     }
 
     /// Gives the next slot the row limit of the active level.
-    pub fn prepare_slot(&mut self, node: &mut Node) {
+    pub(crate) fn prepare_slot(&mut self, node: &mut Node) {
         // Levels only rise.
         if self.limits_slots {
             self.limits_slots = self.active(node).is_ok_and(|level| level < UNLIMITED_SLOTS);
@@ -97,7 +97,7 @@ impl Levels {
     ///
     /// # Errors
     /// This release does not support that level, so the run's result must not be used.
-    pub fn observe(&mut self, events: &[(RelId, Row)]) -> Result<Option<i64>, ServerError> {
+    pub(crate) fn observe(&mut self, events: &[(RelId, Row)]) -> Result<Option<i64>, ServerError> {
         let Some(all) = self.relations else {
             return Ok(None);
         };
@@ -113,7 +113,7 @@ impl Levels {
 
     /// Raises the directory's format if the rules asked for it, and returns the input that confirms it. After a
     /// failure, they ask again.
-    pub async fn raise_format(&mut self, data_dir: &SharedDir) -> Option<(RelId, Row)> {
+    pub(crate) async fn raise_format(&mut self, data_dir: &SharedDir) -> Option<(RelId, Row)> {
         let level = self.requested.take()?;
         if let Err(e) = data_dir.require_level(level).await {
             tracing::warn!(

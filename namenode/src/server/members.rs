@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// The members, and the connections that follow them.
 #[derive(Debug, Default)]
-pub struct Members(Mutex<State>);
+pub(crate) struct Members(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -24,14 +24,14 @@ impl Members {
     }
 
     /// Sends the members once.
-    pub fn send_once(&self, conn: &Conn) {
+    pub(crate) fn send_once(&self, conn: &Conn) {
         if let Some(message) = self.state().message.clone() {
             conn.push(Item::message(message));
         }
     }
 
     /// Sends the members now and after each change.
-    pub fn watch(&self, conn: &Arc<Conn>) {
+    pub(crate) fn watch(&self, conn: &Arc<Conn>) {
         let (mut state, watcher) = (self.state(), Arc::downgrade(conn));
         state
             .watchers
@@ -43,12 +43,12 @@ impl Members {
     }
 
     /// Replaces the members. Watchers learn of them with the next refresh.
-    pub fn set_members(&self, nonces: Vec<u64>) {
+    pub(crate) fn set_members(&self, nonces: Vec<u64>) {
         self.state().members = nonces;
     }
 
     /// Notifies the watchers if an address or this NameNode's ballot has changed.
-    pub fn refresh(&self, peers: &Peers, ballot: impl FnOnce() -> u64) {
+    pub(crate) fn refresh(&self, peers: &Peers, ballot: impl FnOnce() -> u64) {
         let mut state = self.state();
         let located = |nonce: &u64| Some((*nonce, peers.host(*nonce)?));
         let message = FromNameNode::NameNodes {

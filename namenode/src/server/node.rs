@@ -32,7 +32,7 @@ const ROOT: i64 = 1;
 
 /// Keeps repeated errors from flooding the log.
 #[derive(Debug, Default)]
-pub struct Limiter {
+pub(crate) struct Limiter {
     second: i64,
     lines: u32,
     left_out: u64,
@@ -59,7 +59,7 @@ impl Limiter {
 }
 
 /// The rules and the node that runs them.
-pub struct Rules {
+pub(crate) struct Rules {
     pub node: Node,
     pub program: Arc<Program>,
     /// Events that the server supplies.
@@ -89,7 +89,11 @@ pub struct Rules {
 
 impl Rules {
     /// One run.
-    pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
+    pub(crate) fn run(
+        &mut self,
+        inputs: Vec<(RelId, Row)>,
+        time: Time,
+    ) -> Result<Output, RunError> {
         let decided = inputs
             .first()
             .filter(|(rel, _)| *rel == self.inputs.decided);
@@ -106,7 +110,7 @@ impl Rules {
     }
 
     /// The paths of those inodes that have one. Very deep paths are shortened to their last components.
-    pub fn paths(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
+    pub(crate) fn paths(&mut self, inodes: &BTreeSet<i64>) -> HashMap<i64, String> {
         if inodes.is_empty() {
             return HashMap::new();
         }
@@ -168,7 +172,7 @@ impl Rules {
     }
 
     /// Counts and logs what a run reports.
-    pub fn note(&mut self, output: &Output, time: Time) {
+    pub(crate) fn note(&mut self, output: &Output, time: Time) {
         if let Some(trace) = &mut self.trace {
             trace.collect(&mut self.node, time.wall_ns);
         }
@@ -202,7 +206,7 @@ impl Rules {
 }
 
 /// The packed key columns of a row.
-pub fn key_of(relation: &Relation, row: &Row) -> Vec<u8> {
+pub(crate) fn key_of(relation: &Relation, row: &Row) -> Vec<u8> {
     let mut rest = row.as_bytes();
     let mut key = Vec::new();
     for at in 0..relation.columns.len() {

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 /// The messages of one run, by recipient.
 #[derive(Debug, Default)]
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     /// To clients and DataNodes.
     pub conns: Vec<(ConnId, Item)>,
     /// To other NameNodes, by nonce. Each receives a run's messages as one batch.
@@ -28,7 +28,7 @@ impl Outgoing {
     }
 
     /// For one connection.
-    pub fn one(conn: ConnId, item: Item) -> Outgoing {
+    pub(crate) fn one(conn: ConnId, item: Item) -> Outgoing {
         Outgoing {
             conns: vec![(conn, item)],
             ..Outgoing::default()
@@ -38,7 +38,7 @@ impl Outgoing {
 
 /// A FIFO queue that the engine fills and the log writer releases.
 #[derive(Debug)]
-pub struct Outbox {
+pub(crate) struct Outbox {
     held: Mutex<Held>,
     conns: Mutex<BTreeMap<ConnId, Arc<Conn>>>,
     /// Read and written with `conns` locked.
@@ -62,7 +62,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Outbox {
     /// Creates an empty outbox. `durable` is the last synced log entry.
-    pub fn new(
+    pub(crate) fn new(
         metrics: Arc<Metrics>,
         peers: Arc<Peers>,
         inbox: Arc<Inbox>,
@@ -84,7 +84,7 @@ impl Outbox {
     }
 
     /// Sends mail once the log is on disk up to `entry`, after all that was pushed before.
-    pub fn push(&self, entry: u64, mail: Outgoing) {
+    pub(crate) fn push(&self, entry: u64, mail: Outgoing) {
         if mail.is_empty() {
             return;
         }
@@ -99,7 +99,7 @@ impl Outbox {
     }
 
     /// Releases the messages that depend on log entries up to `entry`.
-    pub fn release(&self, entry: u64) {
+    pub(crate) fn release(&self, entry: u64) {
         let mut held = lock(&self.held);
         held.durable = held.durable.max(entry);
         while held
@@ -114,7 +114,7 @@ impl Outbox {
     }
 
     /// Sends mail at once.
-    pub fn deliver(&self, mail: Outgoing) {
+    pub(crate) fn deliver(&self, mail: Outgoing) {
         if !mail.conns.is_empty() {
             let conns = lock(&self.conns);
             let mut all = mail.conns.into_iter().peekable();
@@ -140,7 +140,7 @@ impl Outbox {
 
     /// Adds a connection, unless [`Outbox::close_all`] was called. Returns whether it did.
     #[must_use]
-    pub fn join(&self, conn: Arc<Conn>) -> bool {
+    pub(crate) fn join(&self, conn: Arc<Conn>) -> bool {
         let mut conns = lock(&self.conns);
         let is_open = !self.is_closed.load(Ordering::Relaxed);
         conns.extend(is_open.then_some((conn.id, conn)));
@@ -148,25 +148,25 @@ impl Outbox {
     }
 
     /// Removes a connection.
-    pub fn leave(&self, id: ConnId) {
+    pub(crate) fn leave(&self, id: ConnId) {
         lock(&self.conns).remove(&id);
         self.left.notify_one();
     }
 
     /// Waits until all connections are gone.
-    pub async fn empty(&self) {
+    pub(crate) async fn empty(&self) {
         while !lock(&self.conns).is_empty() {
             self.left.notified().await;
         }
     }
 
     /// Looks a connection up.
-    pub fn conn(&self, id: ConnId) -> Option<Arc<Conn>> {
+    pub(crate) fn conn(&self, id: ConnId) -> Option<Arc<Conn>> {
         lock(&self.conns).get(&id).cloned()
     }
 
     /// Sends a final message on every connection that needs the leader, and closes it.
-    pub fn reject(&self, item: impl Fn() -> Item) {
+    pub(crate) fn reject(&self, item: impl Fn() -> Item) {
         for conn in lock(&self.conns).values().filter(|c| c.needs_leader()) {
             conn.push(item());
             conn.push(Item::Close);
@@ -174,7 +174,7 @@ impl Outbox {
     }
 
     /// Ends all connections, and refuses further ones.
-    pub fn close_all(&self) {
+    pub(crate) fn close_all(&self) {
         let conns = lock(&self.conns);
         self.is_closed.store(true, Ordering::Relaxed);
         for conn in conns.values() {

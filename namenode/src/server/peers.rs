@@ -48,7 +48,7 @@ const MAX_MESSAGE: usize = 4 << 20;
 
 /// The identity that this NameNode presents to peers.
 #[derive(Clone, Debug)]
-pub struct LocalNode {
+pub(crate) struct LocalNode {
     pub cluster: ClusterId,
     /// The nonce of its data directory.
     pub nonce: u64,
@@ -168,7 +168,7 @@ impl Drop for Link {
 
 /// All links.
 #[derive(Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     io: Io,
     me: LocalNode,
     metrics: Arc<Metrics>,
@@ -190,7 +190,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Peers {
     /// No links yet.
-    pub fn new(io: Io, me: LocalNode, metrics: Arc<Metrics>) -> Peers {
+    pub(crate) fn new(io: Io, me: LocalNode, metrics: Arc<Metrics>) -> Peers {
         Peers {
             io,
             me,
@@ -202,24 +202,24 @@ impl Peers {
         }
     }
 
-    pub fn with_hints(self, hints: Hints) -> Peers {
+    pub(crate) fn with_hints(self, hints: Hints) -> Peers {
         Peers { hints, ..self }
     }
 
     /// This NameNode's identity.
-    pub fn me(&self) -> &LocalNode {
+    pub(crate) fn me(&self) -> &LocalNode {
         &self.me
     }
 
     /// Announces this NameNode's address to peers that may have an outdated one.
-    pub fn call(&self, hosts: &[String]) {
+    pub(crate) fn call(&self, hosts: &[String]) {
         let calls = hosts.iter().filter(|host| **host != self.me.addr);
         let calls = calls.map(|host| self.link(0, host.clone(), true)).collect();
         *lock(&self.calls) = calls;
     }
 
     /// Sets the members and their logged addresses, by nonce.
-    pub fn set(&self, all: &BTreeMap<u64, String>) {
+    pub(crate) fn set(&self, all: &BTreeMap<u64, String>) {
         let heard = lock(&self.heard).clone();
         let mut links = lock(&self.links);
         for (nonce, link) in &*links {
@@ -236,7 +236,7 @@ impl Peers {
     }
 
     /// Records the address from a peer's handshake. Non-members are included, so that they can be answered.
-    pub fn record_address(&self, nonce: u64, host: &str) {
+    pub(crate) fn record_address(&self, nonce: u64, host: &str) {
         let mut heard = lock(&self.heard);
         let known = heard.len();
         if known >= MAX_ADDRESSES && !heard.contains_key(&nonce) {
@@ -258,7 +258,7 @@ impl Peers {
     }
 
     /// The last known address of a NameNode.
-    pub fn host(&self, nonce: u64) -> Option<String> {
+    pub(crate) fn host(&self, nonce: u64) -> Option<String> {
         if nonce == self.me.nonce {
             return Some(self.me.addr.clone());
         }
@@ -268,7 +268,7 @@ impl Peers {
     }
 
     /// The nonces and addresses of the other members.
-    pub fn members(&self) -> Vec<(u64, String)> {
+    pub(crate) fn members(&self) -> Vec<(u64, String)> {
         let links = lock(&self.links);
         let kept = links
             .iter()
@@ -278,7 +278,7 @@ impl Peers {
     }
 
     /// Sends one run's messages to a peer.
-    pub fn send(&self, nonce: u64, rows: Rows) {
+    pub(crate) fn send(&self, nonce: u64, rows: Rows) {
         let mut links = lock(&self.links);
         if let Some(link) = links.get(&nonce).filter(|link| !link.is_up()) {
             let kept = link.queue.kept.load(Ordering::Relaxed);
@@ -307,7 +307,7 @@ impl Peers {
     }
 
     /// Ends all links.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         lock(&self.links).clear();
         lock(&self.calls).clear();
     }
@@ -406,7 +406,7 @@ async fn run(
 
 /// Why there is no connection to a NameNode.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Closed {
+pub(crate) enum Closed {
     /// The peer rejected the handshake, for example because it is a different NameNode or in another cluster.
     #[error("refused: {0}")]
     Refused(String),
@@ -422,7 +422,12 @@ pub enum Closed {
 }
 
 /// Connects to a NameNode and completes the handshake.
-pub async fn open(io: &Io, me: &LocalNode, nonce: u64, host: &str) -> Result<Stream, Closed> {
+pub(crate) async fn open(
+    io: &Io,
+    me: &LocalNode,
+    nonce: u64,
+    host: &str,
+) -> Result<Stream, Closed> {
     let silent = |why: &dyn std::fmt::Display| Closed::Silent(why.to_string());
     let mut stream = io
         .connect(host, role::NAMENODE, CONNECT_DEADLINE)

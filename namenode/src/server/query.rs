@@ -22,16 +22,16 @@ use boomfs_io::Io;
 use boomfs_wire::{FromNameNode, QueryRequest};
 use budget::{Budget, QUERIES_IN_TOTAL, QUERIES_PER_CERTIFICATE, Usage};
 use delivery::Delivery;
-pub use delivery::{Protocol, failed};
+pub(crate) use delivery::{Protocol, failed};
 use flush::Decision;
-pub use flush::FlushEvents;
+pub(crate) use flush::FlushEvents;
 use job::{Class, Job, Outcome};
 use overlog::Row;
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use policies::Policies;
-pub use policies::PolicyEvents;
-pub use referral::ReferralEvents;
+pub(crate) use policies::PolicyEvents;
+pub(crate) use referral::ReferralEvents;
 use share::{MS, Share};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ const STALL_MINUTES: u64 = 10;
 const CLASSES: [Class; 2] = [Class::Updates, Class::Scans];
 
 /// The open queries.
-pub struct Queries {
+pub(crate) struct Queries {
     io: Io,
     options: QueryOptions,
     flush: Option<FlushEvents>,
@@ -68,7 +68,7 @@ pub struct Queries {
 }
 
 impl Queries {
-    pub fn new(io: Io, options: QueryOptions, program: &Program) -> Queries {
+    pub(crate) fn new(io: Io, options: QueryOptions, program: &Program) -> Queries {
         Queries {
             io,
             options,
@@ -88,7 +88,7 @@ impl Queries {
     }
 
     /// Admits a query, or tells its sender why not.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
         conn: Arc<Conn>,
         req: u64,
@@ -128,26 +128,26 @@ impl Queries {
         all.find(|delivery| (delivery.conn.id, delivery.req) == (conn, req))
     }
 
-    pub fn grant(&mut self, conn: ConnId, req: u64, credit: u64) {
+    pub(crate) fn grant(&mut self, conn: ConnId, req: u64, credit: u64) {
         if let Some(delivery) = self.find(conn, req) {
             delivery.grant(credit);
         }
     }
 
     /// Cancels one query of a connection, or all of them.
-    pub fn cancel(&mut self, conn: ConnId, req: Option<u64>) {
+    pub(crate) fn cancel(&mut self, conn: ConnId, req: Option<u64>) {
         self.jobs.retain(|_, job| {
             job.delivery.conn.id != conn || req.is_some_and(|req| req != job.delivery.req)
         });
     }
 
     /// The rules' input for a client's acknowledgement of a flush.
-    pub fn flushed(&self, conn: ConnId, session: u64, number: u64) -> Option<(RelId, Row)> {
+    pub(crate) fn flushed(&self, conn: ConnId, session: u64, number: u64) -> Option<(RelId, Row)> {
         Some(self.flush?.ack(conn, session, number))
     }
 
     /// Carries out an observed event of the rules, if it concerns a referral, a flush or a policy.
-    pub fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox, peers: &Peers) {
+    pub(crate) fn observe(&mut self, rel: RelId, row: &Row, outbox: &Outbox, peers: &Peers) {
         if let Some(referral) = self.referral.and_then(|events| events.decision(rel, row)) {
             if let Some(addr) = peers.host(referral.follower)
                 && let Some(job) = self.jobs.remove(&referral.number)
@@ -176,7 +176,7 @@ impl Queries {
     }
 
     /// Records that the engine has just served the filesystem.
-    pub fn note_load(&mut self) {
+    pub(crate) fn note_load(&mut self) {
         let now_ns = self.io.mono_ns();
         self.updates.note_load(now_ns);
         self.scans.note_load(now_ns);
@@ -191,7 +191,7 @@ impl Queries {
     }
 
     /// The time until [`Queries::step`] has work, unless a message or a change comes first.
-    pub fn wait_ns(&self, node: &Node) -> u64 {
+    pub(crate) fn wait_ns(&self, node: &Node) -> u64 {
         let policies_ns = self.policies.due_ns();
         if self.jobs.is_empty() && !self.has_garbage {
             return policies_ns.map_or(u64::MAX, |ns| ns.saturating_sub(self.io.mono_ns()));
@@ -220,7 +220,7 @@ impl Queries {
     }
 
     /// Runs the slices that are due. Returns inputs for the rules.
-    pub fn step(&mut self, rules: &mut Rules) -> Vec<(RelId, Row)> {
+    pub(crate) fn step(&mut self, rules: &mut Rules) -> Vec<(RelId, Row)> {
         let budget = |rows| Budget::new(self.options, rows);
         let mut inputs = self.policies.step(rules, &self.io, &budget);
         let now_ns = self.io.mono_ns();

@@ -27,7 +27,7 @@ const MAX_BURSTS: usize = 8_192;
 
 /// An input for the engine.
 #[derive(Debug)]
-pub struct Queued {
+pub(crate) struct Queued {
     /// The sender's connection.
     pub conn: ConnId,
     /// The ID of its [`Lane`].
@@ -42,7 +42,7 @@ pub struct Queued {
 
 /// The payload of a queued input.
 #[derive(Debug)]
-pub enum Payload {
+pub(crate) enum Payload {
     /// A command, as a row of `request`.
     Command {
         /// Sequence number within the session.
@@ -91,7 +91,7 @@ pub enum Payload {
 
 impl Payload {
     /// Estimated cost in rule steps.
-    pub fn steps(&self) -> usize {
+    pub(crate) fn steps(&self) -> usize {
         match self {
             Payload::Command { steps, .. } | Payload::Read { steps, .. } => *steps,
             // The large events are block reports, and a replica in them takes about this many bytes.
@@ -101,7 +101,7 @@ impl Payload {
     }
 
     /// Approximate size in bytes.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         match self {
             Payload::Command { row, expected, .. } => {
                 let rows = expected.iter().map(|(_, row)| row).chain([row]);
@@ -121,7 +121,7 @@ impl Payload {
 }
 
 /// Bytes of a query's text and sort keys.
-pub fn query_size(request: &QueryRequest) -> usize {
+pub(crate) fn query_size(request: &QueryRequest) -> usize {
     request.text.len()
         + request
             .order
@@ -133,7 +133,7 @@ pub fn query_size(request: &QueryRequest) -> usize {
 /// The queue of one certificate, or of one connection in a cluster without certificates. Lanes are served round-robin,
 /// so a busy client cannot starve others.
 #[derive(Debug)]
-pub struct Lane {
+pub(crate) struct Lane {
     pub number: u64,
     /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
@@ -145,7 +145,7 @@ pub struct Lane {
 
 impl Lane {
     /// Reserves memory to receive a large message, waiting if necessary. Small messages need no reservation.
-    pub async fn reserve_receive(
+    pub(crate) async fn reserve_receive(
         &self,
         bytes: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, Closed> {
@@ -160,18 +160,18 @@ impl Lane {
 
 /// Space reserved in a lane and in the whole queue.
 #[derive(Debug)]
-pub struct Reservation {
+pub(crate) struct Reservation {
     _line: OwnedSemaphorePermit,
     _queue: OwnedSemaphorePermit,
 }
 
 /// The NameNode is stopping and accepts no more input.
 #[derive(Debug)]
-pub struct Closed;
+pub(crate) struct Closed;
 
 /// The sending side. Messages that arrive together are queued as one burst, so that they form one batch.
 #[derive(Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     bursts: mpsc::Sender<Vec<Queued>>,
     /// Remaining budget for queued bytes.
     room: Arc<Semaphore>,
@@ -181,7 +181,7 @@ pub struct Queue {
 
 impl Queue {
     /// Creates an empty queue and the engine's receiver.
-    pub fn new() -> (Queue, mpsc::Receiver<Vec<Queued>>) {
+    pub(crate) fn new() -> (Queue, mpsc::Receiver<Vec<Queued>>) {
         let (bursts, taken) = mpsc::channel(MAX_BURSTS);
         let queue = Queue {
             bursts,
@@ -193,12 +193,12 @@ impl Queue {
     }
 
     /// Assigns the next arrival number.
-    pub fn arrival(&self) -> u64 {
+    pub(crate) fn arrival(&self) -> u64 {
         self.arrivals.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Finds or creates a lane, which all connections of a certificate share.
-    pub fn lane(&self, number: u64) -> Arc<Lane> {
+    pub(crate) fn lane(&self, number: u64) -> Arc<Lane> {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lane) = lanes.get(&number).and_then(Weak::upgrade) {
             return lane;
@@ -219,7 +219,7 @@ impl Queue {
     }
 
     /// Reserves space without waiting.
-    pub fn try_reserve(&self, lane: &Lane, payload: &Payload) -> Option<Reservation> {
+    pub(crate) fn try_reserve(&self, lane: &Lane, payload: &Payload) -> Option<Reservation> {
         let bytes = Queue::permits(payload);
         Some(Reservation {
             _line: lane.room.clone().try_acquire_many_owned(bytes).ok()?,
@@ -228,7 +228,11 @@ impl Queue {
     }
 
     /// Reserves space, waiting if necessary.
-    pub async fn reserve(&self, lane: &Lane, payload: &Payload) -> Result<Reservation, Closed> {
+    pub(crate) async fn reserve(
+        &self,
+        lane: &Lane,
+        payload: &Payload,
+    ) -> Result<Reservation, Closed> {
         let bytes = Queue::permits(payload);
         let of_line = lane.room.clone().acquire_many_owned(bytes).await;
         let of_queue = self.room.clone().acquire_many_owned(bytes).await;
@@ -239,14 +243,14 @@ impl Queue {
     }
 
     /// Gives a burst to the engine; waits while the queue is full.
-    pub async fn put(&self, burst: Vec<Queued>) -> Result<(), Closed> {
+    pub(crate) async fn put(&self, burst: Vec<Queued>) -> Result<(), Closed> {
         self.bursts.send(burst).await.map_err(|_| Closed)
     }
 }
 
 /// Inputs that the engine has received but not processed: FIFO within a lane, round-robin across lanes.
 #[derive(Debug, Default)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     lanes: HashMap<u64, VecDeque<Queued>>,
     /// Non-empty lanes in service order.
     turns: VecDeque<u64>,
@@ -255,17 +259,17 @@ pub struct Backlog {
 
 impl Backlog {
     /// Number of waiting inputs.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting
     }
 
     /// The next input.
-    pub fn front(&self) -> Option<&Queued> {
+    pub(crate) fn front(&self) -> Option<&Queued> {
         self.lanes.get(self.turns.front()?)?.front()
     }
 
     /// Ends the turns of lanes whose next input must wait. Returns false if no lane is left.
-    pub fn pass_over(&mut self, waits: impl Fn(&Payload) -> bool) -> bool {
+    pub(crate) fn pass_over(&mut self, waits: impl Fn(&Payload) -> bool) -> bool {
         for _ in 0..self.turns.len() {
             if self.front().is_some_and(|next| !waits(&next.payload)) {
                 return true;
@@ -276,7 +280,7 @@ impl Backlog {
     }
 
     /// Removes the next input.
-    pub fn pop_front(&mut self) -> Option<Queued> {
+    pub(crate) fn pop_front(&mut self) -> Option<Queued> {
         let number = self.turns.pop_front()?;
         let lane = self.lanes.get_mut(&number)?;
         let first = lane.pop_front()?;

@@ -11,7 +11,7 @@ mod release;
 mod storage;
 mod unknown;
 
-pub use error::Disconnect;
+pub(crate) use error::Disconnect;
 
 use super::access::Requester;
 use super::conn::{Conn, Enrollment, Handshake, Item};
@@ -38,7 +38,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The time allowed for a new connection to send its Hello.
-pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
+pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The time allowed for the rules to complete a handshake, which may wait for a slow disk.
 const WELCOME_DEADLINE: Duration = Duration::from_secs(60);
@@ -120,33 +120,33 @@ async fn submit_burst(context: &Context, burst: &mut Vec<Queued>) -> Result<(), 
 }
 
 fn is_restricted(badge: &Principal) -> bool {
-    role::LIMITED.contains(&badge.part.as_str())
+    role::LIMITED.contains(&badge.role.as_str())
 }
 
 /// Whether the certificate matches the identity claimed in the handshake. The rules decide on authorization.
 fn matches_claim(met: &PeerAuth, peer: &Peer) -> bool {
     let badge = match met {
-        PeerAuth::Anybody => return !matches!(peer, Peer::Newcomer { .. }),
+        PeerAuth::Anybody => return !matches!(peer, Peer::Enrolling { .. }),
         PeerAuth::Known(badge) => badge,
-        PeerAuth::Stranger | PeerAuth::InClear => return matches!(peer, Peer::Newcomer { .. }),
+        PeerAuth::Stranger | PeerAuth::InClear => return matches!(peer, Peer::Enrolling { .. }),
     };
     match peer {
-        Peer::Newcomer { .. } => true,
+        Peer::Enrolling { .. } => true,
         // A joining NameNode connects as an observer to learn the cluster ID.
-        Peer::Observer { .. } => badge.part != role::DATANODE,
+        Peer::Observer { .. } => badge.role != role::DATANODE,
         Peer::Client { .. } => {
-            [role::ADMIN, role::MOUNT, role::GATEWAY].contains(&badge.part.as_str())
+            [role::ADMIN, role::MOUNT, role::GATEWAY].contains(&badge.role.as_str())
                 || is_restricted(badge)
         }
-        Peer::DataNode { nonce, .. } => badge.part == role::DATANODE && badge.number == *nonce,
+        Peer::DataNode { nonce, .. } => badge.role == role::DATANODE && badge.number == *nonce,
         Peer::NameNode { nonce, .. } | Peer::Member { nonce, .. } => {
-            badge.part == role::NAMENODE && badge.number == *nonce
+            badge.role == role::NAMENODE && badge.number == *nonce
         }
     }
 }
 
 /// Reads from one connection.
-pub struct Reader {
+pub(crate) struct Reader {
     context: Arc<Context>,
     conn: Arc<Conn>,
     half: BufReader<ReadHalf>,
@@ -168,7 +168,7 @@ pub struct Reader {
 
 impl Reader {
     /// Creates the reader for an authenticated connection. `lane` is its certificate's queue.
-    pub fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         conn: Arc<Conn>,
         half: ReadHalf,
@@ -192,7 +192,7 @@ impl Reader {
     }
 
     /// Reads until the connection ends.
-    pub async fn run(&mut self) -> Result<(), Disconnect> {
+    pub(crate) async fn run(&mut self) -> Result<(), Disconnect> {
         let mut ended = self.conn.handshake();
         let Some(hello) = self.next_frame(HELLO_DEADLINE, &mut ended).await? else {
             return Ok(());
@@ -219,16 +219,16 @@ impl Reader {
             let who = match self.met.badge() {
                 Some(badge) => format!(
                     "the {} certificate {:016x} is not valid for this node or kind of connection",
-                    badge.part, badge.number
+                    badge.role, badge.number
                 ),
                 None => "a certificate is required; join the cluster with a token".to_owned(),
             };
             return Err(Disconnect::Refused(errno::failure(errno::EACCES, who)));
         }
         match peer {
-            Peer::Newcomer {
+            Peer::Enrolling {
                 token,
-                part,
+                role,
                 number,
                 key,
             } => {
@@ -240,19 +240,19 @@ impl Reader {
                     return Ok(());
                 }
                 self.need_leader().await?;
-                let badge = Principal { part, number };
-                let newcomer = hello::Enrollment {
+                let badge = Principal { role, number };
+                let enrollment = hello::Enrollment {
                     shown: self.met.badge(),
                     token: &token,
                     wanted: &badge,
                     key: &key,
                 };
-                let row = hello::enrollment(self.arrival(), self.conn.id, newcomer)
+                let row = hello::enrollment(self.arrival(), self.conn.id, enrollment)
                     .map_err(Disconnect::Refused)?;
                 let from = self.from.clone();
                 self.conn.set_enrollment(Enrollment { badge, key, from });
                 self.queue(Payload::Event(
-                    self.context.events.inputs.hello_newcomer,
+                    self.context.events.inputs.hello_enrollment,
                     row,
                 ))
                 .await?;
@@ -301,7 +301,7 @@ impl Reader {
                     self.need_leader().await?;
                 }
                 // A joining NameNode only needs the cluster ID.
-                match self.met.badge().filter(|who| who.part != role::NAMENODE) {
+                match self.met.badge().filter(|who| who.role != role::NAMENODE) {
                     Some(badge) => {
                         let row = hello::observer(self.conn.id, badge.number);
                         let row = row.map_err(Disconnect::Refused)?;
@@ -489,7 +489,7 @@ impl Reader {
     }
 
     /// Hands the current burst to the engine.
-    pub async fn submit_burst(&mut self) -> Result<(), Disconnect> {
+    pub(crate) async fn submit_burst(&mut self) -> Result<(), Disconnect> {
         submit_burst(&self.context, &mut self.burst).await
     }
 
@@ -569,7 +569,7 @@ impl Reader {
 
     fn requester(&self) -> Requester<'_> {
         Requester {
-            role: self.met.badge().map_or("", |badge| &badge.part),
+            role: self.met.badge().map_or("", |badge| &badge.role),
             restriction: self.conn.restriction(),
         }
     }

@@ -21,7 +21,7 @@ const REPLAY_REPORT: usize = 100_000;
 const DIGEST: &str = "$digest";
 
 /// A log change that records the digest of the state after a slot, and the hash of the rules that applied the slot.
-pub fn digest_change(slot: u64, digest: u64, rules: u64) -> Change {
+pub(crate) fn digest_change(slot: u64, digest: u64, rules: u64) -> Change {
     Change {
         table: DIGEST.to_owned(),
         insert: true,
@@ -30,11 +30,11 @@ pub fn digest_change(slot: u64, digest: u64, rules: u64) -> Change {
 }
 
 /// The digests in a log by slot, each with whether the running rules produced it.
-pub struct LoggedDigests(BTreeMap<u64, (u64, bool)>);
+pub(crate) struct LoggedDigests(BTreeMap<u64, (u64, bool)>);
 
 impl LoggedDigests {
     /// Moves the digests out of the entries. `rules`: hash of the running rules.
-    pub fn extract(entries: &mut [Entry], rules: u64) -> LoggedDigests {
+    pub(crate) fn extract(entries: &mut [Entry], rules: u64) -> LoggedDigests {
         let changes = entries
             .iter_mut()
             .flat_map(|entry| entry.extract_if(.., |change| change.table == DIGEST));
@@ -85,7 +85,7 @@ pub(super) fn values(program: &Program, local: &Local) -> BTreeMap<u64, Vec<u8>>
 
 /// Applies the committed slots after the checkpoint. Outputs are discarded, because the original run produced them.
 /// Returns their size in bytes.
-pub fn replay(
+pub(crate) fn replay(
     rules: &mut Rules,
     data_dir: &DataDir,
     local: &Local,

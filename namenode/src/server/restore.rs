@@ -96,7 +96,11 @@ fn listed_table(program: &Program, header: &Checkpoint, at: u32) -> Result<Liste
     }
 }
 
-pub fn restore_rows(rules: &mut Rules, rel: RelId, mut rows: Vec<&Row>) -> Result<(), ServerError> {
+pub(crate) fn restore_rows(
+    rules: &mut Rules,
+    rel: RelId,
+    mut rows: Vec<&Row>,
+) -> Result<(), ServerError> {
     let failed = |e: RunError| apply_error(&rules.program.relation(rel).name, e.to_string());
     let mut loader = rules.node.loader(rel).map_err(failed)?;
     // The loader would otherwise copy them once more.
@@ -109,7 +113,7 @@ pub fn restore_rows(rules: &mut Rules, rel: RelId, mut rows: Vec<&Row>) -> Resul
 }
 
 /// Loads the replicated tables from the checkpoint.
-pub async fn restore(rules: &mut Rules, data_dir: &DataDir) -> Result<(), ServerError> {
+pub(crate) async fn restore(rules: &mut Rules, data_dir: &DataDir) -> Result<(), ServerError> {
     match data_dir.read_checkpoint(Part::State).await? {
         Some(reader) => restore_from(rules, reader).await,
         None => Ok(()),
@@ -117,7 +121,7 @@ pub async fn restore(rules: &mut Rules, data_dir: &DataDir) -> Result<(), Server
 }
 
 /// Loads the tables of an open checkpoint.
-pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), ServerError> {
+pub(crate) async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), ServerError> {
     let program = rules.program.clone();
     let mut pending = None;
     while let Some((at, rows)) = reader.next().await? {
@@ -142,9 +146,12 @@ pub async fn restore_from(rules: &mut Rules, mut reader: Reader) -> Result<(), S
 }
 
 /// Rows of the local tables by key, recovered from the local checkpoint and the log.
-pub type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
+pub(crate) type Local = BTreeMap<RelId, HashMap<Vec<u8>, Row>>;
 
-pub async fn local_rows(program: &Program, data_dir: &mut DataDir) -> Result<Local, ServerError> {
+pub(crate) async fn local_rows(
+    program: &Program,
+    data_dir: &mut DataDir,
+) -> Result<Local, ServerError> {
     let mut all = match data_dir.read_checkpoint(Part::Local).await? {
         Some(reader) => local_checkpoint(program, reader).await?,
         None => Local::new(),

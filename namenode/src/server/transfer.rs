@@ -21,7 +21,7 @@ const MAX_TABLES: usize = 1_000;
 
 /// Why a checkpoint transfer failed.
 #[derive(Debug, thiserror::Error)]
-pub enum TransferError {
+pub(crate) enum TransferError {
     /// The peer did not send a valid checkpoint.
     #[error("{0}")]
     Peer(String),
@@ -38,7 +38,7 @@ fn peer(why: impl ToString) -> TransferError {
 ///
 /// # Errors
 /// Any [`TransferError`]. The data directory is left unchanged.
-pub async fn fetch(
+pub(crate) async fn fetch(
     io: &Io,
     me: &LocalNode,
     nonce: u64,
@@ -129,7 +129,11 @@ pub async fn fetch(
 ///
 /// # Errors
 /// No checkpoint covers `slot`, or it cannot be read.
-pub async fn send(data_dir: &SharedDir, slot: u64, conn: &Conn) -> Result<(), TransferError> {
+pub(crate) async fn send(
+    data_dir: &SharedDir,
+    slot: u64,
+    conn: &Conn,
+) -> Result<(), TransferError> {
     let newest = data_dir.newest_state().await?;
     let Some(mut reader) = newest.filter(|r| r.header().slot >= slot) else {
         return Err(peer(format!("no checkpoint covers slot {slot} yet")));

@@ -22,7 +22,7 @@ pub(super) struct Uplink {
 }
 
 impl Uplink {
-    pub fn new(program: &Program) -> Uplink {
+    pub(crate) fn new(program: &Program) -> Uplink {
         let [asks, replied] = [("root_sync_request", 3), ("root_replied", 2)]
             .map(|(name, n)| event(program, name, n).ok());
         Uplink {
@@ -32,17 +32,17 @@ impl Uplink {
         }
     }
 
-    pub fn asked(&self) -> MutexGuard<'_, RootRequest> {
+    pub(crate) fn asked(&self) -> MutexGuard<'_, RootRequest> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The event that [`Uplink::ask`] handles.
-    pub fn observed(&self) -> Option<RelId> {
+    pub(crate) fn observed(&self) -> Option<RelId> {
         self.events.map(|(asks, _)| asks)
     }
 
     /// Replaces the pending request.
-    pub fn ask(&self, row: &Row) {
+    pub(crate) fn ask(&self, row: &Row) {
         match from_fields(row.as_bytes(), None) {
             Ok(asked) => *self.asked() = asked,
             Err(why) => {
@@ -53,12 +53,12 @@ impl Uplink {
     }
 
     /// Whether this NameNode belongs to another partition than the root partition.
-    pub fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         !self.asked().1.is_empty()
     }
 
     /// A random NameNode of the root partition, unless this is the root partition.
-    pub fn any_root(&self, io: &Io) -> Option<String> {
+    pub(crate) fn any_root(&self, io: &Io) -> Option<String> {
         let addresses = &self.asked().1;
         let count = std::num::NonZeroU64::new(addresses.len() as u64)?;
         addresses.get((io.random_u64() % count) as usize).cloned()

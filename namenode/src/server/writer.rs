@@ -24,7 +24,12 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 const WRITE_SIZE: usize = 256 << 10;
 
 /// Writes queued messages until the connection ends. `met` is the peer's identity.
-pub async fn write(context: Arc<Context>, conn: Arc<Conn>, mut half: WriteHalf, met: PeerAuth) {
+pub(crate) async fn write(
+    context: Arc<Context>,
+    conn: Arc<Conn>,
+    mut half: WriteHalf,
+    met: PeerAuth,
+) {
     let mut encoder = Encoder {
         context: context.clone(),
         conn: conn.clone(),
@@ -198,8 +203,8 @@ impl Encoder {
 
     /// Whether the certificate is restricted and the rules have not supplied its restrictions.
     fn is_unbound(&self) -> bool {
-        let part = self.met.badge().map(|peer| peer.part.as_str());
-        self.conn.restriction().is_none() && part.is_some_and(|part| role::LIMITED.contains(&part))
+        let own = self.met.badge().map(|peer| peer.role.as_str());
+        self.conn.restriction().is_none() && own.is_some_and(|own| role::LIMITED.contains(&own))
     }
 
     /// Applies the certificate's restrictions to the connection.
@@ -237,9 +242,9 @@ impl Encoder {
                 tracing::info!(
                     "issued certificate {} with role {}",
                     badge.number,
-                    badge.part
+                    badge.role
                 );
-                let needs_authority = badge.part == role::NAMENODE;
+                let needs_authority = badge.role == role::NAMENODE;
                 FromNameNode::Admitted {
                     certificate,
                     authority: needs_authority.then(|| authority.to_pem()),

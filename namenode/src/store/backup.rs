@@ -135,7 +135,7 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// Returns the encoder and the start of the file.
-    pub fn new(
+    pub(crate) fn new(
         header: &Header,
         rules: u64,
         tables: Vec<(String, u32)>,
@@ -153,7 +153,7 @@ impl Encoder {
     }
 
     /// Takes rows from the front of `rows` and returns their record. `table` is an index into the list of tables.
-    pub fn rows(&mut self, table: u32, rows: &mut &[Row]) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn rows(&mut self, table: u32, rows: &mut &[Row]) -> Result<Vec<u8>, StoreError> {
         let name = self.checkpoint.tables.get(table as usize);
         let seed = seed(name.map_or("", |(name, _)| name));
         let (mut count, mut bytes) = (0, Vec::new());
@@ -169,7 +169,7 @@ impl Encoder {
     }
 
     /// The end of the file. Fails unless the rows match the digest of the state.
-    pub fn finish(self, state: Digest) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn finish(self, state: Digest) -> Result<Vec<u8>, StoreError> {
         let slot = self.checkpoint.slot;
         if self.digest != state {
             return Err(StoreError::differs(slot, self.digest, state));
@@ -188,7 +188,7 @@ pub(crate) struct Seed(Arc<SharedDir>);
 
 impl Seed {
     /// Formats an empty directory for a cluster. Returns it and its nonce.
-    pub async fn make(
+    pub(crate) async fn make(
         io: &Io,
         root: &Path,
         cluster: ClusterId,
@@ -205,7 +205,7 @@ impl Seed {
         Ok((Seed(Arc::new(shared)), identity.nonce))
     }
 
-    pub fn checkpoint(&self, part: Part, slot: u64, tables: Vec<(String, u32)>) -> Writer {
+    pub(crate) fn checkpoint(&self, part: Part, slot: u64, tables: Vec<(String, u32)>) -> Writer {
         Writer::new(self.0.clone(), part, slot, tables)
     }
 }

@@ -190,7 +190,7 @@ impl Writer {
     }
 
     /// Removes the incomplete file.
-    pub async fn abandon(self) {
+    pub(crate) async fn abandon(self) {
         if let Some((_, path, _)) = &self.open {
             // Best effort: the next start removes it too.
             let _ = self.shared.io.remove_file(path).await;
@@ -424,7 +424,7 @@ impl SharedDir {
     ///
     /// # Errors
     /// It cannot be read, or its header is bad.
-    pub async fn newest_state(&self) -> Result<Option<Reader>, StoreError> {
+    pub(crate) async fn newest_state(&self) -> Result<Option<Reader>, StoreError> {
         let all = numbered(&self.io, &self.layout.checkpoints(Part::State), "ckpt").await?;
         let Some(slot) = all.last().copied() else {
             return Ok(None);
@@ -439,7 +439,7 @@ impl SharedDir {
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub async fn prune(&self) -> Result<u64, StoreError> {
+    pub(crate) async fn prune(&self) -> Result<u64, StoreError> {
         prune(self).await
     }
 }

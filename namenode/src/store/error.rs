@@ -183,13 +183,8 @@ impl StoreError {
         }
     }
 
-    /// The disk is full.
-    pub fn is_full(&self) -> bool {
-        matches!(self, StoreError::Io { source, .. } if boomfs_io::is_full(source))
-    }
-
     /// Descriptors, memory or disk space ran out. The stored data is intact, and the step can be retried.
-    pub fn is_shortage(&self) -> bool {
+    pub(crate) fn is_shortage(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if boomfs_io::is_shortage(source))
     }
 }

@@ -66,7 +66,7 @@ async fn cluster_in_files(io: &Io, layout: &Layout) -> Result<Option<ClusterId>,
 }
 
 impl IntactDir {
-    pub async fn open(io: &Io, root: &Path) -> Result<IntactDir, StoreError> {
+    pub(crate) async fn open(io: &Io, root: &Path) -> Result<IntactDir, StoreError> {
         let layout = Layout::new(root);
         let lock = layout.acquire_lock(io).await?;
         let (cluster, nonce) = match layout.read_identity(io).await {
@@ -83,19 +83,19 @@ impl IntactDir {
     }
 
     /// The numbers of a part's checkpoints, the newest first.
-    pub async fn checkpoints(&self, part: Part) -> Result<Vec<u64>, StoreError> {
+    pub(crate) async fn checkpoints(&self, part: Part) -> Result<Vec<u64>, StoreError> {
         let mut all = numbered(&self.io, &self.layout.checkpoints(part), "ckpt").await?;
         all.reverse();
         Ok(all)
     }
 
-    pub async fn checkpoint(&self, part: Part, number: u64) -> Result<Reader, StoreError> {
+    pub(crate) async fn checkpoint(&self, part: Part, number: u64) -> Result<Reader, StoreError> {
         let path = self.layout.checkpoint(part, number);
         Reader::open(&self.io, path, self.cluster, number).await
     }
 
     /// All readable records of the log, in order.
-    pub async fn records(&self) -> Result<Vec<IntactRecord>, StoreError> {
+    pub(crate) async fn records(&self) -> Result<Vec<IntactRecord>, StoreError> {
         let mut records = Vec::new();
         for first in numbered(&self.io, &self.layout.log(), "log").await? {
             let bytes = read_around_errors(&self.io, &self.layout.segment(first)).await?;

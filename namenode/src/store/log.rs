@@ -281,7 +281,7 @@ impl Log {
     }
 
     /// Sets the applied slot, which is stored with the next group or mark.
-    pub fn set_applied(&self, slot: u64) {
+    pub(crate) fn set_applied(&self, slot: u64) {
         self.inner.lock().applied = slot;
         // Wake only an idle writer. Under load, the next group carries the slot.
         if !self.inner.quiet.swap(false, Ordering::Relaxed) {
@@ -301,7 +301,7 @@ impl Log {
     }
 
     /// How much log space is left.
-    pub fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> Room {
         let state = self.inner.lock();
         let segment = self.inner.shared.options.segment_bytes;
         let left = state.free.saturating_sub(state.pending_bytes as u64);
@@ -356,7 +356,7 @@ impl Log {
     }
 
     /// Stops the writer and discards pending entries.
-    pub async fn abandon(&self) {
+    pub(crate) async fn abandon(&self) {
         self.inner.kill();
         let mut done = self.inner.done.subscribe();
         let _ = done.wait_for(|done| *done).await;

@@ -36,23 +36,23 @@ pub(super) fn format_of_level(level: u16) -> u16 {
 /// Kind of the identity record.
 pub const IDENTITY: u16 = 0x0210;
 /// Kind of a log segment's first record.
-pub const SEGMENT: u16 = 0x0211;
+pub(crate) const SEGMENT: u16 = 0x0211;
 /// Kind of a group of log entries.
 pub const GROUP: u16 = 0x0212;
 /// Kind of the mark that follows synced groups.
 pub const MARK: u16 = 0x0213;
 /// Kind of a checkpoint's first record.
-pub const CHECKPOINT: u16 = 0x0214;
+pub(crate) const CHECKPOINT: u16 = 0x0214;
 /// Kind of a piece of a table in a checkpoint.
-pub const ROWS: u16 = 0x0215;
+pub(crate) const ROWS: u16 = 0x0215;
 /// Kind of a checkpoint's last record.
-pub const FOOTER: u16 = 0x0216;
+pub(crate) const FOOTER: u16 = 0x0216;
 /// Kind of the record that says where the root partition is.
 pub const PARTITION: u16 = 0x0218;
 /// Kind of the first record in a file of the change log.
 pub const CHANGES: u16 = 0x0219;
 /// Kind of the further records in such a file.
-pub const CHANGE_ROWS: u16 = 0x021a;
+pub(crate) const CHANGE_ROWS: u16 = 0x021a;
 
 /// Identifies a NameNode's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +129,7 @@ pub struct Group {
 
 /// Records that all earlier groups were synced, so that an invalid one is corruption and not a torn write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub(crate) struct Mark {
     /// The last entry before it.
     pub last: u64,
     /// As in [`Group`].
@@ -162,7 +162,7 @@ pub struct Rows {
 
 /// Ends a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Footer {
+pub(crate) struct Footer {
     /// As in the header.
     pub slot: u64,
     /// Total row count.
@@ -182,7 +182,7 @@ impl From<FrameError> for BadRecord {
 }
 
 /// The record's kind, from a prefix that [`record_len`] accepted.
-pub fn kind_of(bytes: &[u8]) -> Option<u16> {
+pub(crate) fn kind_of(bytes: &[u8]) -> Option<u16> {
     match bytes.get(4..6)? {
         &[a, b] => Some(u16::from_le_bytes([a, b])),
         _ => None,
@@ -190,7 +190,7 @@ pub fn kind_of(bytes: &[u8]) -> Option<u16> {
 }
 
 /// The bytes of the record that starts at `at`.
-pub fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], BadRecord> {
+pub(crate) fn slice_at(bytes: &[u8], at: usize) -> Result<&[u8], BadRecord> {
     let rest = bytes.get(at..).unwrap_or_default();
     let len = record_len(FORMAT, rest)?;
     rest.get(..len).ok_or_else(|| {
@@ -212,7 +212,7 @@ pub fn read_at<T: DeserializeOwned>(
 }
 
 /// Decodes a file that is one record. A version that is too new gets its own error.
-pub fn decode_file<T: DeserializeOwned>(
+pub(crate) fn decode_file<T: DeserializeOwned>(
     kind: u16,
     file: &Path,
     bytes: &[u8],
@@ -233,7 +233,7 @@ pub(super) fn format_of(record: &[u8]) -> Option<u16> {
 }
 
 /// Decodes the identity file of any supported format.
-pub fn decode_identity(file: &Path, bytes: &[u8]) -> Result<Identity, StoreError> {
+pub(crate) fn decode_identity(file: &Path, bytes: &[u8]) -> Result<Identity, StoreError> {
     if format_of(bytes) != Some(2) {
         return decode_file(IDENTITY, file, bytes);
     }

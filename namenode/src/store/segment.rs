@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// The contents of a segment.
 #[derive(Debug)]
-pub struct Scan {
+pub(crate) struct Scan {
     /// Its first record.
     pub header: Segment,
     /// Entries and their numbers.
@@ -38,7 +38,7 @@ pub struct Scan {
 /// # Errors
 /// [`StoreError::Corrupt`] with the place of the first bad record, and
 /// [`StoreError::OtherCluster`].
-pub fn scan(
+pub(crate) fn scan(
     file: &Path,
     bytes: &[u8],
     cluster: ClusterId,

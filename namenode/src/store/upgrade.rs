@@ -49,7 +49,7 @@ impl SharedDir {
     ///
     /// # Errors
     /// The identity file cannot be read or written.
-    pub async fn require_level(&self, level: u16) -> Result<(), StoreError> {
+    pub(crate) async fn require_level(&self, level: u16) -> Result<(), StoreError> {
         let format = record::format_of_level(level);
         self.layout.raise_format(&self.io, format).await
     }

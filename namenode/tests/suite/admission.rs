@@ -8,29 +8,29 @@ struct Applicant {
     certificate: &'static str,
     shown: i64,
     token: &'static str,
-    part: &'static str,
+    role: &'static str,
     number: i64,
     key: &'static str,
 }
 
 /// A guest with this token.
-fn guest(token: &'static str, part: &'static str, number: i64, key: &'static str) -> Applicant {
+fn guest(token: &'static str, role: &'static str, number: i64, key: &'static str) -> Applicant {
     Applicant {
         certificate: "",
         shown: 0,
         token,
-        part,
+        role,
         number,
         key,
     }
 }
 
 /// A peer that already has a certificate, with the ID 9.
-fn enrolled(certificate: &'static str, part: &'static str, number: i64) -> Applicant {
+fn enrolled(certificate: &'static str, role: &'static str, number: i64) -> Applicant {
     Applicant {
         certificate,
         shown: 9,
-        ..guest("", part, number, "k")
+        ..guest("", role, number, "k")
     }
 }
 
@@ -43,17 +43,17 @@ fn enrollment_errors(c: &mut Driver, conn: &str, new: Applicant) -> Vec<String> 
         s(new.certificate),
         i(new.shown),
     ];
-    row.extend([s(new.token), s(new.part), i(new.number), s(new.key)]);
+    row.extend([s(new.token), s(new.role), i(new.number), s(new.key)]);
     c.feed("hello_enrollment", row);
     c.refusals(conn)
 }
 
-fn make_token(token: &str, part: &str) -> Command {
-    make_limited(token, part, none())
+fn make_token(token: &str, role: &str) -> Command {
+    make_limited(token, role, none())
 }
 
-fn make_limited(token: &str, part: &str, limits: Value) -> Command {
-    let args = [s(token), s(part), i(60_000_000_000), limits];
+fn make_limited(token: &str, role: &str, limits: Value) -> Command {
+    let args = [s(token), s(role), i(60_000_000_000), limits];
     cmd("make_token", 0, "", args)
 }
 
@@ -62,7 +62,7 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
     let (mut c, mut a) = Driver::with_client(3);
     let limits = |of: Value, dir, read_only| list([of, i(dir), b(read_only), b(false)]);
     let user = |uid| list([i(uid), i(uid), none()]);
-    for (part, limits) in [
+    for (role, limits) in [
         ("user", none()),
         ("user", limits(none(), 0, false)),
         ("user", limits(user(0), 0, false)),
@@ -70,8 +70,8 @@ fn users_and_guests_are_bound_before_the_handshake_completes() {
         ("guest", limits(list([i(5)]), 0, false)),
         ("mount", limits(none(), 0, true)),
     ] {
-        let made = c.err(&mut a, make_limited("t", part, limits.clone()));
-        assert_eq!(made, "EINVAL", "{part} {limits:?}");
+        let made = c.err(&mut a, make_limited("t", role, limits.clone()));
+        assert_eq!(made, "EINVAL", "{role} {limits:?}");
     }
     let nowhere = make_limited("t", "guest", limits(none(), 99, false));
     assert_eq!(c.err(&mut a, nowhere), "ENOTDIR");
@@ -152,9 +152,9 @@ fn join_token_is_single_use_for_one_role_and_expires() {
 #[test]
 fn administrator_issues_tokens_until_revoked() {
     let (mut c, mut a) = Driver::with_client(3);
-    for (at, part) in ["datanode", "mount", "namenode", "user"].iter().enumerate() {
-        let asked = enrollment_errors(&mut c, &format!("x{at}"), enrolled(part, "datanode", 8));
-        assert_eq!(asked, ["EACCES"], "{part}");
+    for (at, role) in ["datanode", "mount", "namenode", "user"].iter().enumerate() {
+        let asked = enrollment_errors(&mut c, &format!("x{at}"), enrolled(role, "datanode", 8));
+        assert_eq!(asked, ["EACCES"], "{role}");
     }
     assert!(enrollment_errors(&mut c, "y", enrolled("admin", "datanode", 8)).is_empty());
     assert_eq!(c.column("certificate", 0), [8]);
@@ -189,10 +189,10 @@ fn renewal_issues_a_certificate_for_the_same_principal() {
     c.ok(&mut a, make_token("t", "datanode"));
     assert!(enrollment_errors(&mut c, "x", guest("t", "datanode", 80, "k1")).is_empty());
     c.datanode("d", 40);
-    let again = |part, number| Applicant {
-        certificate: part,
+    let again = |role, number| Applicant {
+        certificate: role,
         shown: number,
-        ..guest("", part, number, "k2")
+        ..guest("", role, number, "k2")
     };
     assert!(enrollment_errors(&mut c, "y", again("datanode", 80)).is_empty());
     assert_eq!(c.count_sent("y", "enrollment_approved"), 1);

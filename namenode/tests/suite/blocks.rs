@@ -136,7 +136,7 @@ fn a_new_block_goes_to_as_many_live_nodes_as_the_file_wants() {
 }
 
 /// A create that brings the first block along, as a mount sends it.
-pub fn create_with_block(base: i64, names: &str) -> Command {
+pub(crate) fn create_with_block(base: i64, names: &str) -> Command {
     let mut create = create_with(base, names, false, true, 0);
     create.args.extend([i(0o644), b(true)]);
     create

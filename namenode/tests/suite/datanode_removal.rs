@@ -9,7 +9,13 @@ fn remove(node: i64, force: bool) -> Command {
 }
 
 /// Says hello as a DataNode; how it was refused, if it was.
-pub fn refused(c: &mut Driver, conn: &str, node: i64, nonce: i64, addr: &str) -> Vec<String> {
+pub(crate) fn refused(
+    c: &mut Driver,
+    conn: &str,
+    node: i64,
+    nonce: i64,
+    addr: &str,
+) -> Vec<String> {
     let room = i(1 << 40);
     let mut hello = vec![i(c.arrival + 1), Value::addr(conn), i(node), i(nonce), i(9)];
     hello.extend([s(addr), room.clone(), room, s("host"), s("default")]);

@@ -5,17 +5,17 @@ use crate::helpers::*;
 use overlog::Value;
 
 /// DataNodes with their connections.
-pub type Nodes = Vec<(String, i64)>;
+pub(crate) type Nodes = Vec<(String, i64)>;
 
 /// The first block ID of another partition. Replicas of such blocks are recorded, and cause no orders.
 const FOREIGN: i64 = 1 << 53;
 
 /// Nodes that have reported nothing, a client, and a store that has settled.
-pub fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
+pub(crate) fn cluster(replication: i64, count: i64) -> (Driver, Client, Nodes) {
     with_datanodes(Driver::new(replication), count)
 }
 
-pub fn with_datanodes(mut c: Driver, count: i64) -> (Driver, Client, Nodes) {
+pub(crate) fn with_datanodes(mut c: Driver, count: i64) -> (Driver, Client, Nodes) {
     let nodes = (1..=count)
         .map(|n| (format!("d{n}"), c.datanode(&format!("d{n}"), n)))
         .collect();
@@ -26,7 +26,7 @@ pub fn with_datanodes(mut c: Driver, count: i64) -> (Driver, Client, Nodes) {
 }
 
 /// A closed file of one block that these nodes have.
-pub fn file(c: &mut Driver, a: &mut Client, name: &str, nodes: &[(String, i64)]) -> i64 {
+pub(crate) fn file(c: &mut Driver, a: &mut Client, name: &str, nodes: &[(String, i64)]) -> i64 {
     let ino = c.attr(a, create_with(1, name, true, true, 0)).ino;
     let block = c.add_block(a, ino, 0).block;
     for (conn, node) in nodes {
@@ -38,7 +38,7 @@ pub fn file(c: &mut Driver, a: &mut Client, name: &str, nodes: &[(String, i64)])
 }
 
 /// Time passes; everybody else is heard of.
-pub fn pass(c: &mut Driver, a: &Client, alive: &[(String, i64)], seconds: i64) {
+pub(crate) fn pass(c: &mut Driver, a: &Client, alive: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.pass(1);
         // One run for all heartbeats, because checking the invariants makes every run expensive.
@@ -57,7 +57,7 @@ pub fn pass(c: &mut Driver, a: &Client, alive: &[(String, i64)], seconds: i64) {
 }
 
 /// The DataNodes answer the orders to hash a replica. All have the same data.
-pub fn report_equal_hashes(c: &mut Driver, nodes: &[(String, i64)]) {
+pub(crate) fn report_equal_hashes(c: &mut Driver, nodes: &[(String, i64)]) {
     for (event, row) in c.taken() {
         let node = nodes.iter().find(|(conn, _)| row[0] == Value::addr(conn));
         if let ("order_hash", Some((_, node))) = (&*event, node) {
@@ -79,7 +79,7 @@ fn up(c: &mut Driver) -> Vec<i64> {
 }
 
 /// The locations of a block that a reader receives.
-pub fn located(c: &mut Driver, block: i64) -> Vec<i64> {
+pub(crate) fn located(c: &mut Driver, block: i64) -> Vec<i64> {
     let ino = c
         .rows("block")
         .iter()

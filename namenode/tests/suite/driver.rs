@@ -4,7 +4,7 @@
 #[path = "driver/commands.rs"]
 mod commands;
 
-pub use commands::*;
+pub(crate) use commands::*;
 
 use crate::lockstep::{Lockstep, Plans};
 use boomfs_namenode::changes::{Recorder, records_of};
@@ -15,36 +15,36 @@ use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 
-pub fn s(text: &str) -> Value {
+pub(crate) fn s(text: &str) -> Value {
     Value::str(text)
 }
 
-pub fn i(x: i64) -> Value {
+pub(crate) fn i(x: i64) -> Value {
     Value::Int(x)
 }
 
-pub fn b(x: bool) -> Value {
+pub(crate) fn b(x: bool) -> Value {
     Value::Bool(x)
 }
 
-pub fn list(items: impl IntoIterator<Item = Value>) -> Value {
+pub(crate) fn list(items: impl IntoIterator<Item = Value>) -> Value {
     Value::list(items.into_iter().collect::<Vec<_>>())
 }
 
-pub fn none() -> Value {
+pub(crate) fn none() -> Value {
     list([])
 }
 
-pub fn some(x: i64) -> Value {
+pub(crate) fn some(x: i64) -> Value {
     list([i(x)])
 }
 
-pub fn path(names: &str) -> Value {
+pub(crate) fn path(names: &str) -> Value {
     list(names.split('/').filter(|n| !n.is_empty()).map(s))
 }
 
 /// The rules with the invariants, compiled once.
-pub fn program() -> Arc<Program> {
+pub(crate) fn program() -> Arc<Program> {
     static PROGRAM: OnceLock<Arc<Program>> = OnceLock::new();
     Arc::clone(PROGRAM.get_or_init(|| {
         let mut sources = match std::env::var("BOOMFS_RULES") {
@@ -64,7 +64,7 @@ pub fn program() -> Arc<Program> {
 }
 
 /// The rule files in a directory and its subdirectories.
-pub fn read_sources(directory: &str) -> Sources {
+pub(crate) fn read_sources(directory: &str) -> Sources {
     let (mut sources, mut directories) =
         (Sources::new(), vec![std::path::PathBuf::from(directory)]);
     while let Some(below) = directories.pop() {
@@ -85,19 +85,19 @@ fn setting(name: &str) -> Option<u32> {
     Some(std::env::var(name).ok()?.parse().expect(name))
 }
 
-pub fn scale() -> u32 {
+pub(crate) fn scale() -> u32 {
     let scale = setting("BOOMFS_TEST_SCALE").unwrap_or(1);
     assert!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
     scale
 }
 
 /// The number of cases of a property test: `BOOMFS_CASES`, or 6.4 for each unit of `BOOMFS_TEST_SCALE`.
-pub fn cases() -> u32 {
+pub(crate) fn cases() -> u32 {
     setting("BOOMFS_CASES").unwrap_or((64 * scale()).div_ceil(10))
 }
 
 /// Creates a node. Planning costs more than most tests do, so each program is planned once.
-pub fn new_node(program: Arc<Program>, options: Options) -> Result<Lockstep, RunError> {
+pub(crate) fn new_node(program: Arc<Program>, options: Options) -> Result<Lockstep, RunError> {
     static PLANS: Mutex<Vec<Plans>> = Mutex::new(Vec::new());
     let mut plans = PLANS.lock().unwrap();
     let is_same = |planned: &&Plans| Arc::ptr_eq(planned.program(), &program);
@@ -114,10 +114,10 @@ pub fn new_node(program: Arc<Program>, options: Options) -> Result<Lockstep, Run
 }
 
 /// The result of a command or read request: the payload, or the name of the error.
-pub type Answer = Result<Vec<Value>, String>;
+pub(crate) type Answer = Result<Vec<Value>, String>;
 
 /// Checks that a reply decodes to a variant that its operation declares. A wrapper has the reply of its command.
-pub fn declared(op: &str, answer: Answer) -> Answer {
+pub(crate) fn declared(op: &str, answer: Answer) -> Answer {
     use boomfs_namenode::codec::{operations::Operations, output};
     if let (Ok(payload), false) = (&answer, matches!(op, "dated" | "once")) {
         let reply = format!("{:?}", output::answer(&list(payload.clone())).unwrap());
@@ -130,7 +130,7 @@ pub fn declared(op: &str, answer: Answer) -> Answer {
 
 /// One connection of a client with its session.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub(crate) struct Client {
     pub conn: String,
     pub session: i64,
     pub seq: i64,
@@ -138,10 +138,10 @@ pub struct Client {
 }
 
 /// A message that left: its event and columns, the location first.
-pub type Sent = (String, Vec<Value>);
+pub(crate) type Sent = (String, Vec<Value>);
 
 /// A node under test and its log.
-pub struct Driver {
+pub(crate) struct Driver {
     pub node: Lockstep,
     pub program: Arc<Program>,
     pub slot: i64,
@@ -161,11 +161,11 @@ pub struct Driver {
     pub changes: Vec<Vec<Value>>,
 }
 
-pub const SECOND: i64 = 1_000_000_000;
-pub const START: i64 = 1_700_000_000 * SECOND;
+pub(crate) const SECOND: i64 = 1_000_000_000;
+pub(crate) const START: i64 = 1_700_000_000 * SECOND;
 
 /// The events for the server that tests need. Released rules lack the second.
-pub fn observed(program: &Program) -> Vec<RelId> {
+pub(crate) fn observed(program: &Program) -> Vec<RelId> {
     let names = ["propose", "start_backfill"];
     let known = names.iter().filter_map(|name| program.find(name));
     known.chain(Recorder::observed(program)).collect()
@@ -173,12 +173,12 @@ pub fn observed(program: &Program) -> Vec<RelId> {
 
 impl Driver {
     /// A new store, started and configured with this replication.
-    pub fn new(replication: i64) -> Driver {
+    pub(crate) fn new(replication: i64) -> Driver {
         Driver::blank().configured(replication)
     }
 
     /// A cluster that an earlier release has bootstrapped, and whose upgrade is not finished.
-    pub fn at_level(level: i64) -> Driver {
+    pub(crate) fn at_level(level: i64) -> Driver {
         let mut c = Driver::blank();
         let settings = list([1, 65_536, level].map(i));
         let configure = [0; 6].map(i).into_iter();
@@ -189,7 +189,7 @@ impl Driver {
     }
 
     /// Bootstraps a cluster with this replication.
-    pub fn configured(mut self, replication: i64) -> Driver {
+    pub(crate) fn configured(mut self, replication: i64) -> Driver {
         let me = Value::addr("nn");
         self.feed(
             "configure",
@@ -200,12 +200,12 @@ impl Driver {
     }
 
     /// A new store, started.
-    pub fn blank() -> Driver {
+    pub(crate) fn blank() -> Driver {
         Driver::running(program())
     }
 
     /// A new store with the given rules, started.
-    pub fn running(program: Arc<Program>) -> Driver {
+    pub(crate) fn running(program: Arc<Program>) -> Driver {
         let mut options = Options::new(Value::addr("nn"));
         options.observe = observed(&program);
         let node = new_node(Arc::clone(&program), options).unwrap();
@@ -229,7 +229,7 @@ impl Driver {
     }
 
     /// Makes the node the active leader. It is not the bootstrap node, which a leader would enter into the log.
-    pub fn activate_leader(&mut self) {
+    pub(crate) fn activate_leader(&mut self) {
         self.feed("becomes_leader", vec![list([i(1), i(2)])]);
     }
 
@@ -240,24 +240,24 @@ impl Driver {
         }
     }
 
-    pub fn rel(&self, name: &str) -> RelId {
+    pub(crate) fn rel(&self, name: &str) -> RelId {
         self.program
             .find(name)
             .unwrap_or_else(|| panic!("no relation {name}"))
     }
 
-    pub fn row(&self, event: &str, values: Vec<Value>) -> (RelId, Row) {
+    pub(crate) fn row(&self, event: &str, values: Vec<Value>) -> (RelId, Row) {
         (self.rel(event), Row::new(&values))
     }
 
     /// Feeds one event, and decides what is proposed.
-    pub fn feed(&mut self, event: &str, values: Vec<Value>) {
+    pub(crate) fn feed(&mut self, event: &str, values: Vec<Value>) {
         let row = self.row(event, values);
         self.run(vec![row]);
     }
 
     /// One run, and one for each batch that comes of it.
-    pub fn run(&mut self, inputs: Vec<(RelId, Row)>) {
+    pub(crate) fn run(&mut self, inputs: Vec<(RelId, Row)>) {
         let mut todo = VecDeque::from([inputs]);
         while let Some(inputs) = todo.pop_front() {
             let decides = inputs.iter().any(|(rel, _)| *rel == self.rel("decided"));
@@ -278,7 +278,7 @@ impl Driver {
     }
 
     /// Decides a batch as given.
-    pub fn decide(&mut self, batch: Value) {
+    pub(crate) fn decide(&mut self, batch: Value) {
         self.slot += 1;
         let row = self.row("decided", vec![i(self.slot), batch]);
         self.run(vec![row]);
@@ -313,7 +313,7 @@ impl Driver {
     }
 
     /// What these inputs make the leader propose, without deciding it: the commands.
-    pub fn proposal(&mut self, inputs: Vec<(RelId, Row)>) -> Vec<Value> {
+    pub(crate) fn proposal(&mut self, inputs: Vec<(RelId, Row)>) -> Vec<Value> {
         let time = self.time();
         let output = self.node.run(inputs, time).unwrap();
         let batches = self.take(output);
@@ -326,12 +326,12 @@ impl Driver {
     }
 
     /// Registers a DataNode that has nothing, with its first report; its number.
-    pub fn datanode(&mut self, conn: &str, nonce: i64) -> i64 {
+    pub(crate) fn datanode(&mut self, conn: &str, nonce: i64) -> i64 {
         self.datanode_at(conn, 0, nonce, &format!("{conn}:1"))
     }
 
     /// Registers a DataNode and, if it is accepted, sends an empty block report.
-    pub fn datanode_at(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
+    pub(crate) fn datanode_at(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
         let node = self.register(conn, node, nonce, addr);
         self.feed(
             "report",
@@ -341,12 +341,12 @@ impl Driver {
     }
 
     /// Registers a DataNode on its own host, and returns its ID.
-    pub fn register(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
+    pub(crate) fn register(&mut self, conn: &str, node: i64, nonce: i64, addr: &str) -> i64 {
         self.register_from((conn, "default"), conn, node, nonce, addr)
     }
 
     /// Registers a DataNode on a host in a rack.
-    pub fn register_from(
+    pub(crate) fn register_from(
         &mut self,
         (host, rack): (&str, &str),
         conn: &str,
@@ -368,7 +368,7 @@ impl Driver {
     }
 
     /// Sends the handshake of a DataNode, which may be refused.
-    pub fn send_hello(&mut self, conn: &str, node: i64, nonce: i64) {
+    pub(crate) fn send_hello(&mut self, conn: &str, node: i64, nonce: i64) {
         self.send_hello_from((conn, "default"), conn, node, nonce, "host:9");
     }
 
@@ -398,7 +398,7 @@ impl Driver {
     }
 
     /// A DataNode's sign of life.
-    pub fn beat(&mut self, conn: &str, node: i64) {
+    pub(crate) fn beat(&mut self, conn: &str, node: i64) {
         self.feed(
             "heartbeat",
             vec![Value::addr(conn), i(node), i(1 << 40), i(1 << 40)],
@@ -406,7 +406,13 @@ impl Driver {
     }
 
     /// A DataNode says what came and what is gone: block, generation, length.
-    pub fn received(&mut self, conn: &str, node: i64, came: &[(i64, i64, i64)], gone: &[i64]) {
+    pub(crate) fn received(
+        &mut self,
+        conn: &str,
+        node: i64,
+        came: &[(i64, i64, i64)],
+        gone: &[i64],
+    ) {
         let came = list(
             came.iter()
                 .map(|(block, generation, length)| list([i(*block), i(*generation), i(*length)])),
@@ -422,12 +428,12 @@ impl Driver {
         );
     }
 
-    pub fn taken(&mut self) -> Vec<Sent> {
+    pub(crate) fn taken(&mut self) -> Vec<Sent> {
         std::mem::take(&mut self.sent)
     }
 
     /// Lets time pass and fires all timers once a second.
-    pub fn pass(&mut self, seconds: i64) {
+    pub(crate) fn pass(&mut self, seconds: i64) {
         for _ in 0..seconds {
             self.wall += SECOND;
             self.mono += SECOND;
@@ -436,7 +442,7 @@ impl Driver {
     }
 
     /// Fires all timers.
-    pub fn fire(&mut self) {
+    pub(crate) fn fire(&mut self) {
         let timers: Vec<RelId> = (0..u32::try_from(self.program.relations.len()).unwrap())
             .map(RelId)
             .filter(|id| {
@@ -451,7 +457,7 @@ impl Driver {
     }
 
     /// Opens a session.
-    pub fn client(&mut self, name: &str) -> Client {
+    pub(crate) fn client(&mut self, name: &str) -> Client {
         let nonce = 1_000
             + i64::try_from(name.len()).unwrap() * 1_000
             + i64::from(name.bytes().last().unwrap_or(0));
@@ -475,7 +481,7 @@ impl Driver {
         }
     }
 
-    pub fn hello(&mut self, conn: &str, session: i64, nonce: i64) {
+    pub(crate) fn hello(&mut self, conn: &str, session: i64, nonce: i64) {
         self.arrival += 1;
         let nonce = self.nonces.get(&session).copied().unwrap_or(nonce);
         let row = vec![
@@ -490,7 +496,13 @@ impl Driver {
     }
 
     /// The `request` event of a command with this number.
-    pub fn request(&mut self, client: &Client, seq: i64, ack: i64, c: &Command) -> (RelId, Row) {
+    pub(crate) fn request(
+        &mut self,
+        client: &Client,
+        seq: i64,
+        ack: i64,
+        c: &Command,
+    ) -> (RelId, Row) {
         self.arrival += 1;
         let values = vec![
             i(self.arrival),
@@ -510,7 +522,7 @@ impl Driver {
     }
 
     /// Runs commands of one client in one batch; answers in their order.
-    pub fn batch(&mut self, client: &mut Client, commands: &[Command]) -> Vec<Answer> {
+    pub(crate) fn batch(&mut self, client: &mut Client, commands: &[Command]) -> Vec<Answer> {
         let first = client.seq + 1;
         let mut inputs = vec![];
         for c in commands {
@@ -529,7 +541,7 @@ impl Driver {
     }
 
     /// The reply that a connection got to a command; it must be the only one.
-    pub fn reply(&self, conn: &str, seq: i64) -> Option<Answer> {
+    pub(crate) fn reply(&self, conn: &str, seq: i64) -> Option<Answer> {
         let mut found = self.sent.iter().filter(|(event, row)| {
             event == "reply" && row[0] == Value::addr(conn) && row[1] == i(seq)
         });
@@ -542,7 +554,7 @@ impl Driver {
     }
 
     /// Runs one command in a batch of its own, a millisecond after the last.
-    pub fn run_one(&mut self, client: &mut Client, c: Command) -> Answer {
+    pub(crate) fn run_one(&mut self, client: &mut Client, c: Command) -> Answer {
         self.wall += 1_000_000;
         self.mono += 1_000_000;
         let op = c.op;
@@ -550,7 +562,7 @@ impl Driver {
     }
 
     /// A command that must succeed; the attributes that it gives.
-    pub fn attr(&mut self, client: &mut Client, c: Command) -> Attr {
+    pub(crate) fn attr(&mut self, client: &mut Client, c: Command) -> Attr {
         let text = format!("{c:?}");
         let payload = self
             .run_one(client, c)
@@ -567,14 +579,14 @@ impl Driver {
         shown
     }
 
-    pub fn ok(&mut self, client: &mut Client, c: Command) -> Vec<Value> {
+    pub(crate) fn ok(&mut self, client: &mut Client, c: Command) -> Vec<Value> {
         let text = format!("{c:?}");
         self.run_one(client, c)
             .unwrap_or_else(|e| panic!("{e}: {text}"))
     }
 
     /// The error that a command gives.
-    pub fn err(&mut self, client: &mut Client, c: Command) -> String {
+    pub(crate) fn err(&mut self, client: &mut Client, c: Command) -> String {
         let text = format!("{c:?}");
         match self.run_one(client, c) {
             Err(errno) => errno,
@@ -583,7 +595,7 @@ impl Driver {
     }
 
     /// Sends a read request as root; `None` if it is not answered in the run.
-    pub fn read_request(
+    pub(crate) fn read_request(
         &mut self,
         op: &str,
         base: i64,
@@ -593,7 +605,7 @@ impl Driver {
         self.read_as(0, op, base, names, args)
     }
 
-    pub fn read_as(
+    pub(crate) fn read_as(
         &mut self,
         uid: i64,
         op: &str,
@@ -619,7 +631,7 @@ impl Driver {
     }
 
     /// The reply to the read request with this number, if it has arrived.
-    pub fn answered(&self, req: i64) -> Option<Answer> {
+    pub(crate) fn answered(&self, req: i64) -> Option<Answer> {
         let mut found = self
             .sent
             .iter()
@@ -630,23 +642,23 @@ impl Driver {
     }
 
     /// The number of the last read request.
-    pub fn last_req(&self) -> i64 {
+    pub(crate) fn last_req(&self) -> i64 {
         self.arrival
     }
 
     /// Attributes of an inode.
-    pub fn attr_of(&mut self, ino: i64) -> Result<Attr, String> {
+    pub(crate) fn attr_of(&mut self, ino: i64) -> Result<Attr, String> {
         self.lookup(ino, "", false)
     }
 
-    pub fn lookup(&mut self, base: i64, names: &str, follow: bool) -> Result<Attr, String> {
+    pub(crate) fn lookup(&mut self, base: i64, names: &str, follow: bool) -> Result<Attr, String> {
         let payload = self
             .read_request("lookup", base, names, vec![b(follow)])
             .expect("an answer")?;
         Ok(Attr::from(&payload[1]))
     }
 
-    pub fn rows(&mut self, name: &str) -> Vec<Vec<Value>> {
+    pub(crate) fn rows(&mut self, name: &str) -> Vec<Vec<Value>> {
         let rel = self.rel(name);
         self.node
             .rows(rel)
@@ -657,7 +669,7 @@ impl Driver {
     }
 
     /// All replicated tables.
-    pub fn replicated(&mut self) -> BTreeMap<String, Vec<Row>> {
+    pub(crate) fn replicated(&mut self) -> BTreeMap<String, Vec<Row>> {
         let ids: Vec<RelId> = (0..u32::try_from(self.program.relations.len()).unwrap())
             .map(RelId)
             .collect();
@@ -695,7 +707,7 @@ fn answer(errno: &Value, payload: &Value) -> Answer {
 
 /// Attributes, as an answer shows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attr {
+pub(crate) struct Attr {
     pub ino: i64,
     pub kind: String,
     pub mode: i64,

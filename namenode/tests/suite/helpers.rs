@@ -10,19 +10,19 @@ use overlog::{CompileOptions, Row, Sources, Value, compile};
 use std::sync::{Arc, LazyLock};
 
 /// A replica as a DataNode tells of it: block, generation, length.
-pub type ReportedReplica = (i64, i64, i64);
+pub(crate) type ReportedReplica = (i64, i64, i64);
 
 /// Order to copy: where it goes to, block, generation, length, target.
-pub type Copy = (String, i64, i64, i64, i64);
+pub(crate) type Copy = (String, i64, i64, i64, i64);
 
 /// Integers in a list.
-pub fn ints(value: &Value) -> Vec<i64> {
+pub(crate) fn ints(value: &Value) -> Vec<i64> {
     let list = value.as_list().unwrap();
     list.iter().map(|x| x.as_int().unwrap()).collect()
 }
 
 /// The first integers of the lists in a list: nodes of `[node, address]`.
-pub fn firsts(value: &Value) -> Vec<i64> {
+pub(crate) fn firsts(value: &Value) -> Vec<i64> {
     let list = value.as_list().unwrap();
     list.iter()
         .map(|x| x.as_list().unwrap()[0].as_int().unwrap())
@@ -30,7 +30,7 @@ pub fn firsts(value: &Value) -> Vec<i64> {
 }
 
 /// The name of a connection.
-pub fn addr(value: &Value) -> String {
+pub(crate) fn addr(value: &Value) -> String {
     match value {
         Value::Addr(name) => String::from_utf8(name.to_vec()).unwrap(),
         other => panic!("no connection: {other}"),
@@ -39,7 +39,7 @@ pub fn addr(value: &Value) -> String {
 
 /// The answer to a command for a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Block {
+pub(crate) struct Block {
     pub block: i64,
     pub offset: i64,
     pub generation: i64,
@@ -62,7 +62,7 @@ impl From<&[Value]> for Block {
 }
 
 /// The value of a constant in the shipped rules.
-pub fn limit(name: &str) -> usize {
+pub(crate) fn limit(name: &str) -> usize {
     let declaration = format!("const {name} = ");
     let mut lines = FILES.iter().flat_map(|(_, text)| text.lines());
     let value = lines.find_map(|line| line.strip_prefix(&declaration)?.strip_suffix(';'));
@@ -70,7 +70,7 @@ pub fn limit(name: &str) -> usize {
 }
 
 /// A new store for tests with thousands of commands. The invariants take most of the time of a run.
-pub fn without_invariants() -> Driver {
+pub(crate) fn without_invariants() -> Driver {
     static PROGRAM: LazyLock<Arc<Program>> = LazyLock::new(|| {
         let sources = boomfs_namenode::rules::sources();
         Arc::new(
@@ -84,7 +84,7 @@ pub fn without_invariants() -> Driver {
 
 /// A new store and its value of a limit that takes long to reach. The limit is `low`, in an interpreted copy of the
 /// rules, unless `BOOMFS_TEST_SCALE` is at least 10.
-pub fn with_limit(name: &str, low: usize) -> (Driver, usize) {
+pub(crate) fn with_limit(name: &str, low: usize) -> (Driver, usize) {
     if scale() >= 10 {
         return (without_invariants(), limit(name));
     }
@@ -92,7 +92,7 @@ pub fn with_limit(name: &str, low: usize) -> (Driver, usize) {
 }
 
 /// A new store without invariants in which a limit is `low`.
-pub fn with_limit_unchecked(name: &str, low: usize) -> Driver {
+pub(crate) fn with_limit_unchecked(name: &str, low: usize) -> Driver {
     lowered("main.olg", name, low)
 }
 
@@ -112,7 +112,7 @@ fn lowered(main: &str, name: &str, low: usize) -> Driver {
 
 impl Driver {
     /// Runs commands in batches, and returns their replies. All must succeed.
-    pub fn all_ok(
+    pub(crate) fn all_ok(
         &mut self,
         client: &mut Client,
         commands: impl IntoIterator<Item = Command>,
@@ -125,7 +125,7 @@ impl Driver {
     }
 
     /// Runs commands that create files, and returns their inode numbers.
-    pub fn create_all(
+    pub(crate) fn create_all(
         &mut self,
         client: &mut Client,
         commands: impl IntoIterator<Item = Command>,
@@ -138,29 +138,29 @@ impl Driver {
     }
 
     /// A new NameNode with one client, on the connection "a".
-    pub fn with_client(replication: i64) -> (Driver, Client) {
+    pub(crate) fn with_client(replication: i64) -> (Driver, Client) {
         let mut driver = Driver::new(replication);
         let client = driver.client("a");
         (driver, client)
     }
 
     /// Adds a block to a file, which must succeed.
-    pub fn add_block(&mut self, client: &mut Client, ino: i64, offset: i64) -> Block {
+    pub(crate) fn add_block(&mut self, client: &mut Client, ino: i64, offset: i64) -> Block {
         Block::from(self.ok(client, add_block(ino, offset)).as_slice())
     }
 
     /// The node stops and starts again with what is durable.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.restart_with(|_, _| ());
     }
 
     /// The same, with rows of durable tables that are changed meanwhile.
-    pub fn restart_with(&mut self, change: impl Fn(&str, &mut Vec<Row>)) {
+    pub(crate) fn restart_with(&mut self, change: impl Fn(&str, &mut Vec<Row>)) {
         self.restart_within(10_000_000, change);
     }
 
     /// The same; from then on a tick may look at so many rows.
-    pub fn restart_within(&mut self, max_rows: u64, change: impl Fn(&str, &mut Vec<Row>)) {
+    pub(crate) fn restart_within(&mut self, max_rows: u64, change: impl Fn(&str, &mut Vec<Row>)) {
         let all = (0..u32::try_from(self.program.relations.len()).unwrap()).map(RelId);
         let program = Arc::clone(&self.program);
         let durable: Vec<RelId> = all
@@ -198,27 +198,33 @@ impl Driver {
     }
 
     /// A client says that it is there, and which inodes it has open.
-    pub fn renew(&mut self, client: &Client, open: &[i64]) {
+    pub(crate) fn renew(&mut self, client: &Client, open: &[i64]) {
         let open = list(open.iter().map(|x| i(*x)));
         self.renew_fragment(client, open, self.mono, true);
     }
 
     /// A part of a renewal with a number, or its last one.
-    pub fn renew_fragment(&mut self, client: &Client, open: Value, number: i64, ends: bool) {
+    pub(crate) fn renew_fragment(&mut self, client: &Client, open: Value, number: i64, ends: bool) {
         let sender = [Value::addr(&client.conn), i(client.session)];
         let row = sender.into_iter().chain([open, i(number), b(ends)]);
         self.feed("renew", row.collect());
     }
 
     /// A client reports progress on recalled files.
-    pub fn report_progress(&mut self, client: &Client, inodes: &[i64]) {
+    pub(crate) fn report_progress(&mut self, client: &Client, inodes: &[i64]) {
         let inodes = list(inodes.iter().map(|x| i(*x)));
         let row = vec![Value::addr(&client.conn), i(client.session), inodes];
         self.feed("flush_progress", row);
     }
 
     /// One command with this number and mark; the answer, if it came in this run.
-    pub fn send(&mut self, client: &Client, seq: i64, ack: i64, c: &Command) -> Option<Answer> {
+    pub(crate) fn send(
+        &mut self,
+        client: &Client,
+        seq: i64,
+        ack: i64,
+        c: &Command,
+    ) -> Option<Answer> {
         let row = self.request(client, seq, ack, c);
         self.sent.clear();
         self.run(vec![row]);
@@ -227,7 +233,7 @@ impl Driver {
 
     /// Sends a read request as this user, in its own run.
     #[expect(clippy::too_many_arguments, reason = "the columns of the event")]
-    pub fn read_by(
+    pub(crate) fn read_by(
         &mut self,
         uid: i64,
         gid: i64,
@@ -257,7 +263,7 @@ impl Driver {
     }
 
     /// The errors of refusals that a connection got since messages were last taken.
-    pub fn refusals(&self, conn: &str) -> Vec<String> {
+    pub(crate) fn refusals(&self, conn: &str) -> Vec<String> {
         let to = |(event, row): &&Sent| event == "refuse" && row[0] == Value::addr(conn);
         let errno = |(_, row): &Sent| String::from_utf8(row[1].as_bytes().unwrap().to_vec());
         self.sent
@@ -268,18 +274,18 @@ impl Driver {
     }
 
     /// How often a connection got this message since messages were last taken.
-    pub fn count_sent(&self, conn: &str, event: &str) -> usize {
+    pub(crate) fn count_sent(&self, conn: &str, event: &str) -> usize {
         let to = |sent: &&Sent| sent.0 == event && sent.1[0] == Value::addr(conn);
         self.sent.iter().filter(to).count()
     }
 
     /// Numbers of the sessions that are there.
-    pub fn sessions(&mut self) -> Vec<i64> {
+    pub(crate) fn sessions(&mut self) -> Vec<i64> {
         self.column("session", 0)
     }
 
     /// One column of a table, sorted.
-    pub fn column(&mut self, table: &str, at: usize) -> Vec<i64> {
+    pub(crate) fn column(&mut self, table: &str, at: usize) -> Vec<i64> {
         let mut column: Vec<i64> = self
             .rows(table)
             .iter()
@@ -290,7 +296,7 @@ impl Driver {
     }
 
     /// A part of a DataNode's report.
-    pub fn report(
+    pub(crate) fn report(
         &mut self,
         conn: &str,
         node: i64,
@@ -305,7 +311,7 @@ impl Driver {
     }
 
     /// Orders to copy since messages were last taken, in the order of blocks.
-    pub fn copies(&self) -> Vec<Copy> {
+    pub(crate) fn copies(&self) -> Vec<Copy> {
         let int = |x: &Value| x.as_int().unwrap();
         let mut copies: Vec<Copy> = self
             .sent
@@ -326,7 +332,7 @@ impl Driver {
     }
 
     /// Orders to delete since messages were last taken: connection, block, generation.
-    pub fn deletions(&self) -> Vec<(String, i64, i64)> {
+    pub(crate) fn deletions(&self) -> Vec<(String, i64, i64)> {
         let mut all = vec![];
         for (event, row) in &self.sent {
             if event == "order_delete" {
@@ -342,10 +348,10 @@ impl Driver {
 }
 
 /// A seeded linear congruential generator.
-pub struct Random(pub u64);
+pub(crate) struct Random(pub u64);
 
 impl Random {
-    pub fn below(&mut self, n: usize) -> usize {
+    pub(crate) fn below(&mut self, n: usize) -> usize {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -355,7 +361,7 @@ impl Random {
 }
 
 /// Tells the query planner which relations form the directory tree, as a NameNode does.
-pub fn declare_tree(node: &mut Node) {
+pub(crate) fn declare_tree(node: &mut Node) {
     let find = |name: &str| node.program().find(name).unwrap();
     let (paths, entries, branches) = (find("fqpath"), find("dentry"), find("dirstat"));
     node.set_tree(Tree {
@@ -367,7 +373,7 @@ pub fn declare_tree(node: &mut Node) {
 }
 
 /// The sorted rows of a query, and its work in hundreds of steps.
-pub fn run_query(node: &mut Node, text: &str) -> (Vec<Vec<Value>>, usize) {
+pub(crate) fn run_query(node: &mut Node, text: &str) -> (Vec<Vec<Value>>, usize) {
     declare_tree(node);
     let query = queries::prepare(node, text, 0, &|_| None).unwrap_or_else(|why| panic!("{why}"));
     let limits = Limits {

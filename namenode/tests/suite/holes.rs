@@ -3,7 +3,7 @@
 use crate::driver::*;
 
 /// Commits one block of generation 1 with so many bytes of holes.
-pub fn commit_sparse(file: i64, size: i64, block: i64, length: i64, holes: i64) -> Command {
+pub(crate) fn commit_sparse(file: i64, size: i64, block: i64, length: i64, holes: i64) -> Command {
     let mut command = commit(file, size, &[(block, 1, length)]);
     command
         .args

@@ -58,7 +58,7 @@ fn old_store(level: usize) -> Driver {
 }
 
 /// Applies a log under both programs and compares the replicated tables after every slot. Returns today's store.
-pub fn replay(level: usize, log: &[Value]) -> Driver {
+pub(crate) fn replay(level: usize, log: &[Value]) -> Driver {
     let (mut old, mut new) = (old_store(level), Driver::blank());
     for batch in log {
         old.decide(batch.clone());

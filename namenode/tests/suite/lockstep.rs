@@ -61,7 +61,7 @@ impl<'t> Region<'t> for RegionWithout<'t> {
 
 /// The plans of a test's program and of the shipped one.
 #[derive(Clone)]
-pub struct Plans {
+pub(crate) struct Plans {
     test: Planned,
     shipped: Option<Planned>,
     /// For each relation of the test's program, the shipped one of that name.
@@ -69,7 +69,7 @@ pub struct Plans {
 }
 
 impl Plans {
-    pub fn new(program: Arc<Program>) -> Result<Plans, RunError> {
+    pub(crate) fn new(program: Arc<Program>) -> Result<Plans, RunError> {
         let relations: Arc<[_]> = program
             .relations
             .iter()
@@ -102,11 +102,11 @@ impl Plans {
         })
     }
 
-    pub fn program(&self) -> &Arc<Program> {
+    pub(crate) fn program(&self) -> &Arc<Program> {
         self.test.program()
     }
 
-    pub fn runs_generated_rules(&self) -> bool {
+    pub(crate) fn runs_generated_rules(&self) -> bool {
         self.shipped.is_some()
     }
 
@@ -116,14 +116,14 @@ impl Plans {
 }
 
 /// A node of each program. Queries go to that of the test.
-pub struct Lockstep {
+pub(crate) struct Lockstep {
     plans: Plans,
     test: Node,
     shipped: Option<Node>,
 }
 
 impl Lockstep {
-    pub fn of(plans: &Plans, mut options: Options) -> Result<Lockstep, RunError> {
+    pub(crate) fn of(plans: &Plans, mut options: Options) -> Result<Lockstep, RunError> {
         let mut test = Node::of(&plans.test, options.clone())?;
         // A NameNode would apply a slot of any cost, so tests require that it stays within the row limit.
         test.limit_replicated_runs(true);
@@ -146,7 +146,7 @@ impl Lockstep {
         self.shipped.as_mut().zip(self.plans.shipped_relation(rel))
     }
 
-    pub fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
+    pub(crate) fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError> {
         if let Some((shipped, rel)) = self.shipped_with(rel) {
             shipped.restore(rel, rows.clone())?;
         }
@@ -154,14 +154,14 @@ impl Lockstep {
     }
 
     /// Adds a row to a table between runs.
-    pub fn insert(&mut self, rel: RelId, row: Row) {
+    pub(crate) fn insert(&mut self, rel: RelId, row: Row) {
         if let Some((shipped, rel)) = self.shipped_with(rel) {
             shipped.change(&[(rel, row.clone(), true)]);
         }
         self.test.change(&[(rel, row, true)]);
     }
 
-    pub fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
+    pub(crate) fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
         let rows = self.test.rows(rel);
         if let Some((shipped, rel)) = self.shipped_with(rel) {
             assert_eq!(
@@ -174,13 +174,17 @@ impl Lockstep {
         rows
     }
 
-    pub fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
+    pub(crate) fn start(&mut self, new: bool, time: Time) -> Result<Output, RunError> {
         let output = self.test.start(new, time)?;
         self.compare(&output, |shipped, _| shipped.start(new, time));
         Ok(output)
     }
 
-    pub fn run(&mut self, inputs: Vec<(RelId, Row)>, time: Time) -> Result<Output, RunError> {
+    pub(crate) fn run(
+        &mut self,
+        inputs: Vec<(RelId, Row)>,
+        time: Time,
+    ) -> Result<Output, RunError> {
         let output = self.test.run(inputs.clone(), time)?;
         self.compare(&output, |shipped, plans| {
             let translate = |(rel, row)| (plans.shipped_relation(rel).unwrap(), row);

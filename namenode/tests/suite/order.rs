@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 /// The tree and the sessions that random commands work on.
-pub struct Stage {
+pub(crate) struct Stage {
     pub cluster: Driver,
     clients: Vec<Client>,
     /// Inodes to name: directories, files, and numbers that are reserved but not used yet.
@@ -17,7 +17,7 @@ pub struct Stage {
     block: i64,
 }
 
-pub fn stage(mut c: Driver) -> Stage {
+pub(crate) fn stage(mut c: Driver) -> Stage {
     for (conn, nonce) in [("dn1", 11), ("dn2", 12)] {
         c.datanode(conn, nonce);
     }
@@ -57,7 +57,7 @@ pub fn stage(mut c: Driver) -> Stage {
 
 /// A random command, as numbers that [`Stage::command`] makes sense of.
 #[derive(Clone, Debug)]
-pub struct Draw {
+pub(crate) struct Draw {
     client: usize,
     op: usize,
     base: usize,
@@ -71,11 +71,11 @@ pub struct Draw {
 }
 
 /// The number of choices of an operation at rule levels 0 and 1, and in total.
-pub const LEVEL_0_OPS: usize = 31;
-pub const LEVEL_1_OPS: usize = 43;
-pub const ALL_OPS: usize = 43;
+pub(crate) const LEVEL_0_OPS: usize = 31;
+pub(crate) const LEVEL_1_OPS: usize = 43;
+pub(crate) const ALL_OPS: usize = 43;
 
-pub fn draw(ops: usize) -> impl Strategy<Value = Draw> {
+pub(crate) fn draw(ops: usize) -> impl Strategy<Value = Draw> {
     let short = || prop_oneof![6 => prop::collection::vec(0..7_usize, 1), 2 => prop::collection::vec(0..7_usize, 2..4)];
     (
         (0..3_usize, 0..ops, 0..9_usize),
@@ -183,7 +183,7 @@ impl Stage {
     }
 
     /// What the leader proposes for these draws: the commands of a batch.
-    pub fn proposal(&mut self, draws: &[Draw]) -> Vec<Value> {
+    pub(crate) fn proposal(&mut self, draws: &[Draw]) -> Vec<Value> {
         let mut inputs = vec![];
         for draw in draws {
             let command = self.command(draw);
@@ -376,7 +376,7 @@ fn the_end_of_a_session_keeps_its_order() {
 }
 
 /// The same cases in each run, others with `BOOMFS_SEED`.
-pub fn seed() -> [u8; 32] {
+pub(crate) fn seed() -> [u8; 32] {
     let mut bytes = [7; 32];
     if let Some(n) = std::env::var("BOOMFS_SEED")
         .ok()

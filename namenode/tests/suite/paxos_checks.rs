@@ -11,7 +11,7 @@ fn ballot(value: &Value) -> Vec<i64> {
 
 impl Net {
     /// The one row of a table.
-    pub fn row(&mut self, at: usize, table: &str) -> Option<Vec<Value>> {
+    pub(crate) fn row(&mut self, at: usize, table: &str) -> Option<Vec<Value>> {
         let rel = self.rel(table);
         let rows = self.peers[at].node.as_mut()?.rows(rel).unwrap();
         rows.first().map(Row::values)
@@ -19,7 +19,7 @@ impl Net {
 
     /// While a lease stands, a majority waits for its leader: until after its end in true time, whatever their clocks,
     /// none of these hears another.
-    pub fn check_lease(&mut self, at: usize) {
+    pub(crate) fn check_lease(&mut self, at: usize) {
         let leader = ballot(&self.row(at, "active_leader").unwrap()[0]);
         let ends = self.true_time(at, self.peers[at].leased_until);
         let waits = |net: &mut Net, other: usize| {
@@ -50,7 +50,7 @@ impl Net {
     }
 
     /// No promise and no vote is of a lesser ballot than the node had promised before the run that says so.
-    pub fn check_ballots(&mut self, at: usize, messages: &[Message]) {
+    pub(crate) fn check_ballots(&mut self, at: usize, messages: &[Message]) {
         let now = self
             .row(at, "promised")
             .map_or_else(Vec::new, |row| ballot(&row[0]));
@@ -68,7 +68,7 @@ impl Net {
     }
 
     /// What a node says it has promised or voted for is on its disk.
-    pub fn check_durable(&mut self, at: usize, message: &Message) {
+    pub(crate) fn check_durable(&mut self, at: usize, message: &Message) {
         let name = self.planned.program().relation(message.rel).name.clone();
         let told = message.row.values();
         let stored = |net: &Net, table: &str| -> Vec<Vec<Value>> {

@@ -1,7 +1,7 @@
 //! Bugs in the Paxos rules, for the mutation tests and for `analysis/examples/paxos_mutants.rs`.
 
 /// A mutation of the rule text.
-pub struct Mutant {
+pub(crate) struct Mutant {
     pub name: &'static str,
     /// The original text, which must occur in exactly one file.
     pub from: &'static str,
@@ -20,7 +20,7 @@ const fn mutant(
 
 /// Each mutant with a case that kills it. The case only saves time: if it is outdated, the test searches, and prints
 /// the new one with `--nocapture`.
-pub const MUTANTS: &[(u32, Mutant)] = &[
+pub(crate) const MUTANTS: &[(u32, Mutant)] = &[
     mutant(
         "a promise is not stored",
         0,

@@ -5,7 +5,7 @@ use crate::driver::*;
 const DAY: i64 = 86_400 * SECOND;
 
 /// Reports a read, and returns how many of its effects were new.
-pub fn report(c: &mut Driver, ino: i64, atime: Option<i64>) -> Answer {
+pub(crate) fn report(c: &mut Driver, ino: i64, atime: Option<i64>) -> Answer {
     let reads = list([list([i(ino), i(atime.unwrap_or(0))])]);
     let args = vec![reads, b(atime.is_some())];
     let answer = c.read_request("report_reads", 0, "", args).unwrap();

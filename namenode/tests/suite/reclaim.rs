@@ -3,7 +3,7 @@
 use crate::driver::*;
 use crate::restore::{by_leader, restore};
 
-pub fn reclaim(c: &Driver, expired: &Client, answered: i64, sent: i64) -> Command {
+pub(crate) fn reclaim(c: &Driver, expired: &Client, answered: i64, sent: i64) -> Command {
     cmd(
         "reclaim_session",
         0,

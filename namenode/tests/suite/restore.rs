@@ -7,17 +7,17 @@ use crate::snapshots::create_snapshot;
 use overlog::Value;
 
 /// The time of the restore, in microseconds since 2026.
-pub const AGE: i64 = 31_000_000_000_000;
+pub(crate) const AGE: i64 = 31_000_000_000_000;
 /// The certificate that the restore issues.
 const ADMIN: i64 = 4242;
 
-pub fn by_leader(c: &mut Driver, op: &str, base: i64, args: Value) {
+pub(crate) fn by_leader(c: &mut Driver, op: &str, base: i64, args: Value) {
     let entry = [vec![i(0); 6], vec![none(), s(op), i(base), none(), args]].concat();
     c.decide(list([i(c.wall), list([list(entry)])]));
 }
 
 /// Takes the present state for a backup and restores it. Returns the first ID that a lost history would assign.
-pub fn restore(c: &mut Driver, age: i64) -> i64 {
+pub(crate) fn restore(c: &mut Driver, age: i64) -> i64 {
     let next = c.column("counter", 0)[0];
     by_leader(
         c,
@@ -50,7 +50,7 @@ fn returns(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]
     c.report(conn, *node, (true, true), has);
 }
 
-pub fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
+pub(crate) fn lists(c: &mut Driver, (conn, node): &(String, i64), revoked: &[i64]) {
     let revoked = list(revoked.iter().copied().map(i));
     c.feed(
         "reports_revoked",
@@ -80,7 +80,7 @@ fn refusal(c: &mut Driver, certificate_id: i64) -> Option<String> {
     refusal.into_iter().next()
 }
 
-pub fn finish(force: bool) -> Command {
+pub(crate) fn finish(force: bool) -> Command {
     cmd("finish_restore", 0, "", [b(force)])
 }
 

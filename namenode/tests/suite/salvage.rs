@@ -6,10 +6,10 @@ use crate::driver::*;
 use crate::helpers::*;
 use overlog::Value;
 
-pub const BLOCK: i64 = 65_536;
+pub(crate) const BLOCK: i64 = 65_536;
 
 /// A closed file whose blocks have these lengths; its number and theirs.
-pub fn file(
+pub(crate) fn file(
     c: &mut Driver,
     a: &mut Client,
     name: &str,
@@ -32,14 +32,14 @@ pub fn file(
 }
 
 /// A node comes back after a power cut, with this.
-pub fn rejoin_with(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]) {
+pub(crate) fn rejoin_with(c: &mut Driver, (conn, node): &(String, i64), has: &[ReportedReplica]) {
     let nonce = conn[1..].parse().expect("the nonce in its name");
     c.register(conn, *node, nonce, &format!("{conn}:1"));
     c.report(conn, *node, (true, true), has);
 }
 
 /// Seconds pass; nodes that are asked what they have say it.
-pub fn run_salvage(c: &mut Driver, a: &Client, nodes: &[(String, i64)], seconds: i64) {
+pub(crate) fn run_salvage(c: &mut Driver, a: &Client, nodes: &[(String, i64)], seconds: i64) {
     for _ in 0..seconds {
         c.sent.retain(|(event, _)| event != "request_block_report");
         pass(c, a, nodes, 1);
@@ -56,7 +56,7 @@ pub fn run_salvage(c: &mut Driver, a: &Client, nodes: &[(String, i64)], seconds:
 }
 
 /// Number, inode, offset, length, and whether they are held.
-pub fn lost(c: &mut Driver) -> Vec<(i64, i64, i64, bool)> {
+pub(crate) fn lost(c: &mut Driver) -> Vec<(i64, i64, i64, bool)> {
     let rows = c.rows("lost");
     let int = |value: &Value| value.as_int().unwrap();
     let one = |row: &Vec<Value>| {

@@ -10,7 +10,7 @@ use overlog::{Node, Row, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub fn create_snapshot(dir: i64, name: &str) -> Command {
+pub(crate) fn create_snapshot(dir: i64, name: &str) -> Command {
     let progress = list([none(), i(0), none()]);
     cmd(
         "create_snapshot",
@@ -20,11 +20,11 @@ pub fn create_snapshot(dir: i64, name: &str) -> Command {
     )
 }
 
-pub fn delete_snapshot(dir: i64, name: &str) -> Command {
+pub(crate) fn delete_snapshot(dir: i64, name: &str) -> Command {
     cmd("delete_snapshot", dir, "", [s(name)])
 }
 
-pub fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
+pub(crate) fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
     cmd(
         "clone_blocks",
         target,
@@ -33,7 +33,7 @@ pub fn clone(source: i64, target: i64, contents: i64, first: i64) -> Command {
     )
 }
 
-pub fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
+pub(crate) fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
     let paused = c.column("pending_snapshot", 2)[0];
     for (conn, node) in nodes {
         c.feed("reports_sync", vec![Value::addr(conn), i(*node), i(paused)]);
@@ -41,7 +41,7 @@ pub fn report_sync(c: &mut Driver, nodes: &[(String, i64)]) {
 }
 
 /// Takes a snapshot, and returns its top directory.
-pub fn take(c: &mut Driver, a: &mut Client, nodes: &Nodes, dir: i64, name: &str) -> i64 {
+pub(crate) fn take(c: &mut Driver, a: &mut Client, nodes: &Nodes, dir: i64, name: &str) -> i64 {
     assert_eq!(c.err(a, create_snapshot(dir, name)), "EAGAIN");
     report_sync(c, nodes);
     c.ok(a, create_snapshot(dir, name));
@@ -62,7 +62,7 @@ fn items(value: &Value) -> Vec<Vec<Value>> {
 }
 
 /// The ID, offset and length of each block that has data.
-pub fn blocks(c: &mut Driver, ino: i64) -> Vec<[i64; 3]> {
+pub(crate) fn blocks(c: &mut Driver, ino: i64) -> Vec<[i64; 3]> {
     let located = items(&read(c, "locate", ino, &[i(0), i(1 << 40)])[3]);
     let mut all = Vec::from_iter(
         located
@@ -89,14 +89,14 @@ fn describe(c: &mut Driver, ino: i64, path: &str, out: &mut BTreeMap<String, Str
     out.insert(path.to_owned(), text);
 }
 
-pub fn tree(c: &mut Driver, ino: i64) -> BTreeMap<String, String> {
+pub(crate) fn tree(c: &mut Driver, ino: i64) -> BTreeMap<String, String> {
     let mut out = BTreeMap::new();
     describe(c, ino, "", &mut out);
     out
 }
 
 /// Makes a block of a file longer, as a client does: a shared block is replaced by a copy first.
-pub fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
+pub(crate) fn write(c: &mut Driver, a: &mut Client, ino: i64, offset: i64, more: i64) {
     let size = c.attr(a, cmd("acquire", ino, "", [])).size;
     let old = blocks(c, ino).into_iter().find(|block| block[1] == offset);
     let (block, generation, length) = match old {

@@ -5,17 +5,17 @@ use crate::driver::*;
 use crate::helpers::*;
 use overlog::{Row, Value};
 
-pub const PART_GENERATION: i64 = 1 << 62;
+pub(crate) const PART_GENERATION: i64 = 1 << 62;
 /// The length of a block.
-pub const LENGTH: i64 = 65_536;
+pub(crate) const LENGTH: i64 = 65_536;
 /// The length of its parts in the code 2+1: one piece, and the label.
-pub const PART_LENGTH: i64 = 65_536 + 4_096;
+pub(crate) const PART_LENGTH: i64 = 65_536 + 4_096;
 const FIRST_BLOCK: i64 = 1_000;
 /// The rows that a tick may read.
-pub const BUDGET: u64 = 40_000;
+pub(crate) const BUDGET: u64 = 40_000;
 
 /// A file with many blocks, and DataNodes that have not reported any.
-pub struct Archive {
+pub(crate) struct Archive {
     pub c: Driver,
     pub nodes: Nodes,
     pub file: i64,
@@ -24,7 +24,7 @@ pub struct Archive {
 
 impl Archive {
     /// The blocks are replicated, and their IDs are followed by room for three parts.
-    pub fn new(c: Driver, datanodes: i64, blocks: i64) -> Archive {
+    pub(crate) fn new(c: Driver, datanodes: i64, blocks: i64) -> Archive {
         let (mut c, mut a, nodes) = with_datanodes(c, datanodes);
         let file = c.attr(&mut a, create(1, "archive")).ino;
         let blocks = Vec::from_iter((0..blocks).map(|n| FIRST_BLOCK + 4 * n));
@@ -66,7 +66,7 @@ impl Archive {
     }
 
     /// Registers a DataNode of this release again, with its block report.
-    pub fn rejoin(&mut self, index: usize, replicas: &[ReportedReplica]) {
+    pub(crate) fn rejoin(&mut self, index: usize, replicas: &[ReportedReplica]) {
         let (c, (conn, node)) = (&mut self.c, &self.nodes[index]);
         c.register(conn, *node, index as i64 + 1, &format!("{conn}:1"));
         c.feed("reports_release", vec![Value::addr(conn), s("0.3.0"), i(3)]);
@@ -82,12 +82,12 @@ fn row<const N: usize>(values: [i64; N]) -> Row {
     Row::new(&values.map(i))
 }
 
-pub fn offset_of(block: i64) -> i64 {
+pub(crate) fn offset_of(block: i64) -> i64 {
     (block - FIRST_BLOCK) / 4 * LENGTH
 }
 
 /// So many blocks that reading a few rows for each exceeds [`BUDGET`].
-pub fn many() -> i64 {
+pub(crate) fn many() -> i64 {
     10_000 * i64::from(scale())
 }
 

@@ -8,7 +8,7 @@ use crate::lockstep::Plans;
 const NEVER: i64 = i64::MAX / 2;
 
 /// How long a message takes, ns; `None`: it is lost.
-pub fn delay(link: Option<Link>, rng: &mut Rng) -> Option<i64> {
+pub(crate) fn delay(link: Option<Link>, rng: &mut Rng) -> Option<i64> {
     match link {
         None => Some(rng.span(6 * MS)),
         Some(Link::Cut) => None,
@@ -20,7 +20,7 @@ pub fn delay(link: Option<Link>, rng: &mut Rng) -> Option<i64> {
 }
 
 /// Mean intervals between events, in milliseconds.
-pub struct FaultRates {
+pub(crate) struct FaultRates {
     /// A link fails or heals.
     links: usize,
     /// A disk finishes a sync.
@@ -46,7 +46,7 @@ pub struct FaultRates {
 }
 
 impl FaultRates {
-    pub fn any(rng: &mut Rng) -> FaultRates {
+    pub(crate) fn any(rng: &mut Rng) -> FaultRates {
         let mut one = |of: &[usize]| of[rng.below(of.len())];
         FaultRates {
             links: one(&[40, 120, 400]),
@@ -82,7 +82,7 @@ impl FaultRates {
     }
 
     /// Advances time by `span` nanoseconds.
-    pub fn pass(&self, net: &mut Net, rng: &mut Rng, span: i64) {
+    pub(crate) fn pass(&self, net: &mut Net, rng: &mut Rng, span: i64) {
         let end = net.now + span;
         while net.now < end {
             net.now += MS;
@@ -138,7 +138,7 @@ impl FaultRates {
 
 impl Net {
     /// Breaks or heals random links, in one direction or both.
-    pub fn change_link(&mut self, rng: &mut Rng) {
+    pub(crate) fn change_link(&mut self, rng: &mut Rng) {
         let (mut a, b) = (rng.below(self.peers.len()), rng.below(self.peers.len()));
         if rng.one_in(2) {
             a = self.active_leader().unwrap_or(a);
@@ -174,7 +174,7 @@ impl Net {
     }
 
     /// Heals all links.
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.links.clear();
         self.release();
     }
@@ -215,7 +215,7 @@ impl Net {
 }
 
 /// Two periods with different fault rates, then recovery.
-pub fn timed_schedule(programs: &[Plans; 2], case: u32) {
+pub(crate) fn timed_schedule(programs: &[Plans; 2], case: u32) {
     let mut rng = Rng(seed().wrapping_mul(1_000_033) + u64::from(case));
     let (program, count) = of_case(programs, case);
     let mut net = Net::new(program, count, &mut rng);

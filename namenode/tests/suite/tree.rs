@@ -7,9 +7,9 @@
 use crate::driver::{Attr, Set};
 use std::collections::{BTreeMap, VecDeque};
 
-pub type Ino = i64;
+pub(crate) type Ino = i64;
 
-pub const ROOT: Ino = 1;
+pub(crate) const ROOT: Ino = 1;
 const HOPS: u32 = 40;
 
 const READ_NAMES: u32 = 0o1;
@@ -18,19 +18,19 @@ const READ: u32 = 0o4;
 
 /// The caller.
 #[derive(Clone, Debug)]
-pub struct User {
+pub(crate) struct User {
     pub uid: i64,
     pub gid: i64,
     pub groups: Vec<i64>,
 }
 
 /// The errors of which one is right.
-pub type Errors = Vec<&'static str>;
-pub type Outcome = Result<Option<Ino>, Errors>;
+pub(crate) type Errors = Vec<&'static str>;
+pub(crate) type Outcome = Result<Option<Ino>, Errors>;
 
 /// What is asked for.
 #[derive(Clone, Debug)]
-pub enum Op {
+pub(crate) enum Op {
     Mkdir {
         path: Vec<String>,
         mode: i64,
@@ -79,7 +79,7 @@ pub enum Op {
 
 /// An access list as acl(5) has it, entry by entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct List {
+pub(crate) struct List {
     pub owner: i64,
     pub group: i64,
     pub others: i64,
@@ -91,7 +91,7 @@ pub struct List {
 
 impl List {
     /// What `stat` shows of it.
-    pub fn mode(&self) -> i64 {
+    pub(crate) fn mode(&self) -> i64 {
         self.owner << 6 | self.mask.unwrap_or(self.group) << 3 | self.others
     }
 }
@@ -131,7 +131,7 @@ enum Place {
     Itself(Ino),
 }
 
-pub struct Tree {
+pub(crate) struct Tree {
     inodes: BTreeMap<Ino, Inode>,
     block_size: i64,
     replication: i64,
@@ -142,7 +142,7 @@ fn fail<T>(errno: &'static str) -> Result<T, Errors> {
 }
 
 impl Tree {
-    pub fn new(block_size: i64, replication: i64) -> Tree {
+    pub(crate) fn new(block_size: i64, replication: i64) -> Tree {
         let root = Inode {
             body: Body::Dir {
                 parent: ROOT,
@@ -169,7 +169,7 @@ impl Tree {
     }
 
     /// Runs a step at this time; `fresh` is the number that a new inode gets. The inode that the answer shows.
-    pub fn run(&mut self, user: &User, base: Ino, op: &Op, now: i64, fresh: Ino) -> Outcome {
+    pub(crate) fn run(&mut self, user: &User, base: Ino, op: &Op, now: i64, fresh: Ino) -> Outcome {
         match op {
             Op::Mkdir { path, mode } => {
                 let body = |parent| Body::Dir {
@@ -213,26 +213,26 @@ impl Tree {
 
     // Looking.
 
-    pub fn inos(&self) -> Vec<Ino> {
+    pub(crate) fn inos(&self) -> Vec<Ino> {
         self.inodes.keys().copied().collect()
     }
 
     /// Names and inodes of a directory, in the order of a listing.
-    pub fn entries(&self, dir: Ino) -> Vec<(String, Ino)> {
+    pub(crate) fn entries(&self, dir: Ino) -> Vec<(String, Ino)> {
         match &self.inodes[&dir].body {
             Body::Dir { entries, .. } => entries.clone(),
             _ => vec![],
         }
     }
 
-    pub fn target(&self, ino: Ino) -> Option<&str> {
+    pub(crate) fn target(&self, ino: Ino) -> Option<&str> {
         match &self.inodes[&ino].body {
             Body::Symlink(target) => Some(target),
             _ => None,
         }
     }
 
-    pub fn attr(&self, ino: Ino) -> Attr {
+    pub(crate) fn attr(&self, ino: Ino) -> Attr {
         let inode = &self.inodes[&ino];
         let (kind, nlink, size) = match &inode.body {
             Body::Dir { entries, .. } => {
@@ -272,7 +272,7 @@ impl Tree {
         }
     }
 
-    pub fn is_dir(&self, ino: Ino) -> bool {
+    pub(crate) fn is_dir(&self, ino: Ino) -> bool {
         matches!(self.inodes[&ino].body, Body::Dir { .. })
     }
 

@@ -431,7 +431,7 @@ impl Checker<'_> {
         self.add_relation(relation, RelationInfo::read_only().kept());
     }
 
-    pub(super) fn reads_event(&self, body: &[Term]) -> bool {
+    fn reads_event(&self, body: &[Term]) -> bool {
         body.iter()
             .any(|term| matches!(term, Term::Atom(atom) if self.is_event(atom)))
     }

@@ -15,7 +15,7 @@ use crate::value::Value;
 use crate::visit::{can_run, term_vars};
 use std::collections::BTreeSet;
 
-pub(super) const VIOLATION: RelId = RelId(4);
+const VIOLATION: RelId = RelId(4);
 
 impl Checker<'_> {
     /// Reserves explicit rule names, so that generated names do not collide with them.

@@ -203,7 +203,7 @@ impl<'c, 'a> Builder<'c, 'a> {
         out
     }
 
-    pub(super) fn close_body(&mut self) {
+    fn close_body(&mut self) {
         if let Some(scope) = self.scopes.pop() {
             self.inner.extend(scope.binders);
         }

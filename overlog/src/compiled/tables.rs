@@ -153,7 +153,7 @@ impl<'s> Tables<'s> {
     }
 
     /// Looks up a row by a unique key.
-    pub fn point(&self, index: usize, key: &Key) -> Option<(B<'s>, B<'s>)> {
+    pub(crate) fn point(&self, index: usize, key: &Key) -> Option<(B<'s>, B<'s>)> {
         self.found.set(self.found.get() + 1);
         let snapshot = self.snapshot(index)?;
         let memo = self.memos.get(index % MEMOS).zip(key.padded());

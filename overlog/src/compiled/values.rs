@@ -195,7 +195,7 @@ pub fn tail<'t>(arena: &'t Bump, list: B<'t>) -> Option<B<'t>> {
 }
 
 /// `+` of two lists or two strings.
-pub fn join<'t>(arena: &'t Bump, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
+pub(crate) fn join<'t>(arena: &'t Bump, a: B<'t>, b: B<'t>) -> Option<B<'t>> {
     let (a, b) = fast::pieces(a, b)?;
     let mut out = Writer::new(arena, a.len() + b.len());
     out.put(a);
@@ -231,7 +231,7 @@ impl<'t> Writer<'t> {
         self.0.truncate(end);
     }
 
-    pub fn begin_list(&mut self) {
+    pub(crate) fn begin_list(&mut self) {
         self.0.push(packed::LIST);
     }
 
@@ -353,7 +353,7 @@ impl Key {
 
     /// The key as a point lookup.
     #[inline]
-    pub fn point(&self) -> Point<'_> {
+    pub(crate) fn point(&self) -> Point<'_> {
         Point {
             prefix: self.bytes(),
             identity: self.identity,

@@ -49,7 +49,11 @@ impl Context {
     }
 
     /// Turns writes into changed rows, and notes their conflicts and errors.
-    pub fn resolve(&mut self, Plan { state, .. }: &Plan, changes: &Changes<'_>) -> Vec<Delta> {
+    pub(crate) fn resolve(
+        &mut self,
+        Plan { state, .. }: &Plan,
+        changes: &Changes<'_>,
+    ) -> Vec<Delta> {
         if changes.is_empty() {
             return Vec::new();
         }

@@ -30,7 +30,7 @@ pub(super) struct Interpreter {
 
 impl Interpreter {
     /// A recursive stage is evaluated semi-naively: each iteration starts only from the previous one's new rows.
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         plan: &Plan,
         stage: &Stage,

@@ -43,11 +43,11 @@ pub(super) struct Spare {
 }
 
 impl Spare {
-    pub fn take_events(&mut self, batches: &mut Vec<Events>) {
+    pub(crate) fn take_events(&mut self, batches: &mut Vec<Events>) {
         self.events.extend(batches.drain(..).map(recycle));
     }
 
-    pub fn take_effects(&mut self, batches: &mut Vec<EffectBatch>) {
+    pub(crate) fn take_effects(&mut self, batches: &mut Vec<EffectBatch>) {
         let empty = |EffectBatch { writes, rows }| EffectBatch {
             writes: writes.recycle(),
             rows: recycle(rows),
@@ -74,7 +74,7 @@ pub(super) struct InputPorts<C: Container> {
 }
 
 impl<C: Container> InputPorts<C> {
-    pub fn new<'scope>(
+    pub(crate) fn new<'scope>(
         operator: &mut OperatorBuilder<'scope, Tick>,
         streams: Vec<Stream<'scope, Tick, C>>,
     ) -> Self {
@@ -92,7 +92,7 @@ impl<C: Container> InputPorts<C> {
     }
 
     /// Collects the batches of a tick, and returns that tick if there are any. A channel carries at most one.
-    pub fn receive(&mut self, progress: &mut Progress<'_>) -> Option<Tick> {
+    pub(crate) fn receive(&mut self, progress: &mut Progress<'_>) -> Option<Tick> {
         let (mut tick, mut left) = (None, self.senders & progress.senders);
         while left != 0 {
             let at = (self.senders & ((1 << left.trailing_zeros()) - 1)).count_ones() as usize;
@@ -115,7 +115,7 @@ impl<C: Container> InputPorts<C> {
 pub(super) struct OutputPort<C: Container>(usize, Tee<Tick, C>);
 
 impl<C: Container> OutputPort<C> {
-    pub fn new<'scope>(
+    pub(crate) fn new<'scope>(
         operator: &mut OperatorBuilder<'scope, Tick>,
     ) -> (Self, Stream<'scope, Tick, C>) {
         let (index, (channel, stream)) = (operator.shape().outputs(), operator.new_output());
@@ -124,7 +124,7 @@ impl<C: Container> OutputPort<C> {
 
     /// Sends the contents of a batch, if it has any.
     #[inline]
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         tick: Tick,
         batch: &mut C,
@@ -151,7 +151,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(
+    pub(crate) fn new(
         regions: Vec<Option<(OutputPort<Events>, Events)>>,
         to_effects: OutputPort<EffectBatch>,
     ) -> Outbox {
@@ -163,7 +163,7 @@ impl Outbox {
         }
     }
 
-    pub fn route(&mut self, rel: RelId, row: Row, regions: RegionSet) {
+    pub(crate) fn route(&mut self, rel: RelId, row: Row, regions: RegionSet) {
         self.filled.add(regions);
         for (region, row) in regions.zip(std::iter::repeat_n(row, regions.count())) {
             if let Some(Some((_, batch))) = self.regions.get_mut(region) {
@@ -172,7 +172,7 @@ impl Outbox {
         }
     }
 
-    pub fn flush(&mut self, tick: Tick, spare: &mut Spare, progress: &mut Progress<'_>) {
+    pub(crate) fn flush(&mut self, tick: Tick, spare: &mut Spare, progress: &mut Progress<'_>) {
         for region in std::mem::take(&mut self.filled) {
             if let Some(Some((port, batch))) = self.regions.get_mut(region) {
                 port.send(tick, batch, &mut spare.events, progress);

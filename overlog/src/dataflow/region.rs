@@ -32,7 +32,7 @@ pub(super) struct RegionOperator {
 }
 
 impl RegionOperator {
-    pub fn new(number: usize, region: &Region) -> RegionOperator {
+    pub(crate) fn new(number: usize, region: &Region) -> RegionOperator {
         let tables = Vec::from_iter(region.conditions.tables.keys().map(|rel| rel.0 as usize));
         let word = |tables: &[usize]| {
             Some((
@@ -54,7 +54,7 @@ impl RegionOperator {
         }
     }
 
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         plan: &Plan,
         context: &mut Context,

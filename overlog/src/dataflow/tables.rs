@@ -7,7 +7,7 @@ use crate::ir::{RelId, Rule};
 use crate::plan::{graph, guards};
 
 impl Context {
-    pub fn change_tables(&mut self, plan: &Plan, deltas: Vec<Delta>) {
+    pub(crate) fn change_tables(&mut self, plan: &Plan, deltas: Vec<Delta>) {
         let program = &plan.state.program;
         plan.state.flows_mut().change(&deltas);
         let (views, errors) = plan.state.flows_mut().take_view_changes();

@@ -183,7 +183,7 @@ impl Context {
     }
 
     /// The error for a limit, which names the rules that have fired in this tick.
-    pub fn limit_error(&self, program: &Program, limit: String) -> RunError {
+    pub(crate) fn limit_error(&self, program: &Program, limit: String) -> RunError {
         let names = BTreeSet::from_iter(
             self.firings
                 .iter()

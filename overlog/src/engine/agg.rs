@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 use std::collections::BTreeSet;
 
 /// The state of one aggregate of one group.
-pub enum Acc {
+pub(crate) enum Acc {
     CountAll(i64),
     /// Distinct values.
     Count(HashSet<Vec<u8>>),
@@ -104,7 +104,7 @@ impl Arguments {
 
 impl Acc {
     /// Creates an empty accumulator.
-    pub fn new(agg: &Aggregate) -> Acc {
+    pub(crate) fn new(agg: &Aggregate) -> Acc {
         let op = agg.op;
         match op {
             AggOp::CountAll => Acc::CountAll(0),
@@ -139,7 +139,7 @@ impl Acc {
     }
 
     /// Adds packed arguments, the second of which starts at `split`.
-    pub fn add(&mut self, args: &[u8], split: usize) {
+    pub(crate) fn add(&mut self, args: &[u8], split: usize) {
         if let Err(error) = self.contribute(args, split) {
             *self = Acc::Failed(error);
         }
@@ -210,12 +210,12 @@ impl Acc {
     }
 
     /// Whether larger values can no longer change the result of a `least` with a constant limit.
-    pub fn full(&self) -> bool {
+    pub(crate) fn full(&self) -> bool {
         matches!(self, Acc::Extreme { items, limit, greatest: false, .. } if items.len() >= *limit)
     }
 
     /// The aggregate's value, or `None` if it is undefined for empty input.
-    pub fn finish(self) -> Result<Option<Vec<u8>>, EvalError> {
+    pub(crate) fn finish(self) -> Result<Option<Vec<u8>>, EvalError> {
         let mut out = Vec::new();
         match self {
             Acc::CountAll(n) => packed::pack_int(n, &mut out),
@@ -333,7 +333,7 @@ fn write_list<'a>(items: impl Iterator<Item = &'a Vec<u8>>, out: &mut Vec<u8>) {
 ///
 /// # Errors
 /// The sum overflows 64 bits.
-pub fn int_total(mean: bool, count: i64, ints: i128) -> Result<Option<Vec<u8>>, EvalError> {
+pub(crate) fn int_total(mean: bool, count: i64, ints: i128) -> Result<Option<Vec<u8>>, EvalError> {
     sum(mean, count, ints, None, count > 0)
 }
 

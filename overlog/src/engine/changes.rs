@@ -78,7 +78,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub fn extend(&mut self, changes: &Changes<'_>) {
+    pub(crate) fn extend(&mut self, changes: &Changes<'_>) {
         for pending in &changes.pending {
             let parts = [pending.key, pending.value()];
             parts
@@ -92,7 +92,7 @@ impl Writes {
         }
     }
 
-    pub fn add_to<'a>(&'a self, changes: &mut Changes<'a>) {
+    pub(crate) fn add_to<'a>(&'a self, changes: &mut Changes<'a>) {
         let mut rest = self.bytes.as_slice();
         changes
             .pending
@@ -107,14 +107,14 @@ impl Writes {
             }));
     }
 
-    pub fn recycle(self) -> Writes {
+    pub(crate) fn recycle(self) -> Writes {
         Writes {
             bytes: recycle(self.bytes),
             operations: recycle(self.operations),
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.operations.len()
     }
 }
@@ -131,12 +131,6 @@ pub struct Applied {
 }
 
 impl<'a> Changes<'a> {
-    /// Creates an empty list with the given capacity.
-    pub fn with_room(pending: usize) -> Changes<'a> {
-        let pending = Vec::with_capacity(pending);
-        Changes { pending }
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }

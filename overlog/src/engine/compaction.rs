@@ -20,12 +20,12 @@ const FRACTION: usize = 8;
 pub(crate) struct Backlog(Arc<AtomicBool>);
 
 impl Backlog {
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
     /// The trace's policy.
-    pub fn policy(&self) -> ExertionLogic {
+    pub(crate) fn policy(&self) -> ExertionLogic {
         let backlog = self.clone();
         Arc::new(move |levels| {
             let has_work = needs_merging(levels);
@@ -47,7 +47,7 @@ pub(crate) struct ViewBacklog {
 
 impl ViewBacklog {
     /// A worker configuration that gives this policy to every trace.
-    pub fn config(&self) -> WorkerConfig {
+    pub(crate) fn config(&self) -> WorkerConfig {
         let (is_idle, has_worked) = (Arc::clone(&self.is_idle), Arc::clone(&self.has_worked));
         let policy: ExertionLogic = Arc::new(move |levels| {
             let has_work = is_idle.load(Ordering::Relaxed) && needs_merging(levels);
@@ -60,12 +60,12 @@ impl ViewBacklog {
     }
 
     /// Lets the operators that run from now on merge.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.is_idle.store(true, Ordering::Relaxed);
     }
 
     /// Ends a step of merging, and returns whether any trace needed it.
-    pub fn end(&mut self) -> bool {
+    pub(crate) fn end(&mut self) -> bool {
         self.is_idle.store(false, Ordering::Relaxed);
         let has_worked = self.has_worked.swap(false, Ordering::Relaxed);
         if !has_worked {

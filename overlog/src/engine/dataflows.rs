@@ -74,7 +74,7 @@ struct Table {
     at_once: Option<Rc<Downstream>>,
 }
 
-pub struct Flows {
+pub(crate) struct Flows {
     program: Arc<Program>,
     indexes: Arc<Indexes>,
     worker: Worker,
@@ -119,7 +119,7 @@ impl Flows {
     ///
     /// # Errors
     /// A kept view cannot be built.
-    pub fn new(
+    pub(crate) fn new(
         program: Arc<Program>,
         indexes: Arc<Indexes>,
         options: &Options,
@@ -208,7 +208,7 @@ impl Flows {
     }
 
     /// Changes tables and updates the views that cannot lag.
-    pub fn change(&mut self, deltas: &[Delta]) {
+    pub(crate) fn change(&mut self, deltas: &[Delta]) {
         let (mut at_once, mut many) = (None, Vec::new());
         for changes in deltas.chunk_by(|a, b| a.0 == b.0) {
             let Some(&(rel, ..)) = changes.first() else {
@@ -349,7 +349,7 @@ impl Flows {
     }
 
     /// The current digest of all replicated tables. Replicas with the same state have the same digest.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         self.digest
     }
 
@@ -371,7 +371,7 @@ impl Flows {
     }
 
     /// A snapshot of an arrangement.
-    pub fn snapshot(&mut self, id: IndexId) -> Snapshot {
+    pub(crate) fn snapshot(&mut self, id: IndexId) -> Snapshot {
         let traces = &self.traces;
         let batches = self.batches.get_mut(id.0).map(|slot| {
             let take = || traces.get(&id).map(index::batches).unwrap_or_default();
@@ -384,12 +384,12 @@ impl Flows {
     }
 
     /// Whether any view is unavailable.
-    pub fn has_off(&self) -> bool {
+    pub(crate) fn has_off(&self) -> bool {
         !self.off.is_empty()
     }
 
     /// Brings traces, and the views that lag, up to date with all tables.
-    pub fn catch_up(&mut self) {
+    pub(crate) fn catch_up(&mut self) {
         self.backfill(usize::MAX, |_| true);
         self.flush_all();
     }
@@ -400,7 +400,7 @@ impl Flows {
     }
 
     /// Brings the views that lag up to date with these tables.
-    pub fn catch_up_with(&mut self, tables: &[RelId]) {
+    pub(crate) fn catch_up_with(&mut self, tables: &[RelId]) {
         self.backfill(usize::MAX, |table| tables.contains(table));
         self.flush_for_readers(tables, |table| tables.contains(&table));
     }
@@ -524,7 +524,7 @@ impl Flows {
     }
 
     /// The views that did not converge, excluding their dependents.
-    pub fn restless(&self) -> BTreeSet<RelId> {
+    pub(crate) fn restless(&self) -> BTreeSet<RelId> {
         let diverged = self.sink.restless.borrow();
         let has_diverged = |f: &&ViewFlow| f.members.iter().any(|m| diverged.contains_key(m));
         if diverged.is_empty() {
@@ -535,7 +535,7 @@ impl Flows {
     }
 
     /// The reason, if a body depends on an unavailable view.
-    pub fn why_unknown(&self, body: &[Term]) -> Option<&String> {
+    pub(crate) fn why_unknown(&self, body: &[Term]) -> Option<&String> {
         if self.off.is_empty() {
             return None;
         }
@@ -544,7 +544,7 @@ impl Flows {
     }
 
     /// Treats views that are unavailable at startup as previously empty.
-    pub fn hold_from_nothing(&mut self) {
+    pub(crate) fn hold_from_nothing(&mut self) {
         let off: Vec<RelId> = self.off.keys().copied().collect();
         self.held.clear();
         for rel in off {
@@ -575,7 +575,7 @@ impl Flows {
     }
 
     /// The net changes and errors of kept views since the last call. Changes of unavailable views are withheld.
-    pub fn take_view_changes(&mut self) -> (Vec<Delta>, Vec<(String, String)>) {
+    pub(crate) fn take_view_changes(&mut self) -> (Vec<Delta>, Vec<(String, String)>) {
         let errors = std::mem::take(&mut *self.sink.errors.borrow_mut());
         self.sink.changes.borrow_mut().shrink_to(FEW_ROWS);
         if self.sink.changes.borrow().is_empty() && self.held.is_empty() {
@@ -599,14 +599,14 @@ impl Flows {
     }
 
     /// True if the relation may have changed since the last call.
-    pub fn take_touched(&mut self, rel: RelId) -> bool {
+    pub(crate) fn take_touched(&mut self, rel: RelId) -> bool {
         let was_touched = self.touched.contains(&rel);
         self.touched.set(rel, false);
         was_touched
     }
 
     /// The unavailable views, with the reason: they or their inputs did not converge.
-    pub fn off(&self) -> &BTreeMap<RelId, String> {
+    pub(crate) fn off(&self) -> &BTreeMap<RelId, String> {
         &self.off
     }
 }
@@ -635,7 +635,7 @@ fn close_gaps<'r>(
 }
 
 /// All rows of an arrangement, in its order.
-pub fn all_rows(snapshot: Snapshot, def: &IndexDef) -> Vec<Row> {
+pub(crate) fn all_rows(snapshot: Snapshot, def: &IndexDef) -> Vec<Row> {
     let mut scan = Scan::new();
     scan.start(snapshot, def.key_columns);
     let mut rows = Vec::new();

@@ -193,7 +193,7 @@ impl EventRows {
     }
 
     /// Returns false only if no value of the tracked column `at` satisfies `wanted`.
-    pub fn may_have(&self, at: usize, wanted: impl Fn(&[u8]) -> bool) -> bool {
+    pub(crate) fn may_have(&self, at: usize, wanted: impl Fn(&[u8]) -> bool) -> bool {
         let Some(distinct) = self.distinct.get(at).filter(|d| !d.many) else {
             return true;
         };

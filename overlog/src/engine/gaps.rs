@@ -41,19 +41,19 @@ impl Gap {
 pub(crate) struct Gaps(RefCell<Vec<Gap>>);
 
 impl Gaps {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
 
     /// The position before which no row follows this one, if a gap shows it.
-    pub fn end(&self, row: Pair<'_>) -> Option<Position> {
+    pub(crate) fn end(&self, row: Pair<'_>) -> Option<Position> {
         let gaps = self.0.borrow();
         let gap = gaps.iter().find(|gap| gap.contains(row))?;
         Some(gap.to.clone())
     }
 
     /// Records a gap, which replaces those that start in it.
-    pub fn record(&self, from: Pair<'_>, to: Pair<'_>) {
+    pub(crate) fn record(&self, from: Pair<'_>, to: Pair<'_>) {
         let (from, to) = (position(from), position(to));
         let (new, mut gaps) = (Gap { from, to }, self.0.borrow_mut());
         gaps.retain(|old| !new.contains(pair(&old.from)));
@@ -63,7 +63,7 @@ impl Gaps {
 
     /// Splits the gaps at a new row.
     #[inline]
-    pub fn insert(&mut self, row: Pair<'_>) {
+    pub(crate) fn insert(&mut self, row: Pair<'_>) {
         let (gaps, mut rest) = (self.0.get_mut(), None);
         for gap in gaps.iter_mut().filter(|gap| gap.contains(row)) {
             rest = Some(std::mem::replace(&mut gap.to, position(row)));

@@ -178,7 +178,7 @@ pub(crate) struct Recorder(Rc<RefCell<Log>>);
 
 impl Recorder {
     /// A recorder and its worker. Logging slows down every step, so the worker is for building dataflows only.
-    pub fn new(config: WorkerConfig, allocator: Allocator) -> (Recorder, Worker) {
+    pub(crate) fn new(config: WorkerConfig, allocator: Allocator) -> (Recorder, Worker) {
         #[expect(
             clippy::disallowed_methods,
             reason = "timely logs only with a start time; its timestamps are discarded"
@@ -197,7 +197,7 @@ impl Recorder {
     }
 
     /// The dataflows that have been built, under the names that they were built with.
-    pub fn dataflows(&self, kind: &'static str) -> Vec<Dataflow> {
+    pub(crate) fn dataflows(&self, kind: &'static str) -> Vec<Dataflow> {
         let log = self.0.borrow();
         let all = log.children(&[]);
         all.map(|(address, name)| log.dataflow(address, name, kind))

@@ -33,7 +33,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// Looks up a row by a unique key. The newest update of that key wins.
     #[inline]
-    pub fn point(&self, point: &Point<'_>) -> Option<(&[u8], &[u8])> {
+    pub(crate) fn point(&self, point: &Point<'_>) -> Option<(&[u8], &[u8])> {
         self.locate(point).map(|found| self.found(found))
     }
 
@@ -252,7 +252,7 @@ const LONG_RUN: usize = if cfg!(test) { 2 } else { 32 };
 
 impl Cursor {
     /// The seek to fill in before [`Cursor::start`]; its buffers are used again.
-    pub fn seek_mut(&mut self) -> &mut Seek {
+    pub(crate) fn seek_mut(&mut self) -> &mut Seek {
         &mut self.seek
     }
 
@@ -537,7 +537,7 @@ impl Scan {
     }
 
     /// The seek to fill in before [`Scan::start`]; its buffers are reused.
-    pub fn seek_mut(&mut self) -> &mut Seek {
+    pub(crate) fn seek_mut(&mut self) -> &mut Seek {
         self.cursor.seek_mut()
     }
 

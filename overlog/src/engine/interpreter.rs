@@ -15,7 +15,7 @@ use std::cell::{Cell, Ref};
 use std::rc::Rc;
 
 /// Stands for any value in the pattern of an on-demand view. No packed value starts with this byte.
-pub const UNBOUND: u8 = packed::LIST_END;
+pub(crate) const UNBOUND: u8 = packed::LIST_END;
 
 /// Why a body stopped before its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ struct Poison {
 
 /// Slots and frames; reused from body to body.
 #[derive(Default)]
-pub struct Machine {
+pub(crate) struct Machine {
     slots: Values,
     frames: Vec<Frame>,
     #[expect(clippy::vec_box, reason = "the boxes are moved into frames")]
@@ -100,34 +100,28 @@ pub struct Machine {
 
 impl Machine {
     /// Allocates `slots` undefined variables.
-    pub fn prepare(&mut self, slots: usize) {
+    pub(crate) fn prepare(&mut self, slots: usize) {
         self.release(0);
         self.poison = None;
         self.slots.reset(slots);
     }
 
-    pub fn slots(&self) -> &Values {
+    pub(crate) fn slots(&self) -> &Values {
         &self.slots
     }
 
-    pub fn set(&mut self, slot: usize, bytes: &[u8]) {
+    pub(crate) fn set(&mut self, slot: usize, bytes: &[u8]) {
         self.slots.set(slot, bytes);
     }
 
     /// Discards previous bindings and binds a row of the driving event. Returns false if it does not match.
-    pub fn bind_row(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
-        self.slots.release(0);
-        self.slots.bind(cols, row)
-    }
-
-    /// Like [`Machine::bind_row`], with the planned pattern.
     pub(crate) fn bind_driver(&mut self, pattern: &EventPattern, row: Columns<'_>) -> bool {
         self.slots.release(0);
         bind_event(&mut self.slots, pattern, None, row)
     }
 
     /// Runs a body to its end and calls `emit` for each binding.
-    pub fn run<W: World>(
+    pub(crate) fn run<W: World>(
         &mut self,
         world: &W,
         body: &Body,

@@ -5,7 +5,7 @@
 
 mod answers;
 
-pub use answers::HeadPlan;
+pub(crate) use answers::HeadPlan;
 
 use crate::engine::interpreter::{Machine, Stop, UNBOUND, World};
 use crate::engine::tables::columns_of;

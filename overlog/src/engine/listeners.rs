@@ -22,17 +22,21 @@ impl<L: ?Sized> Default for Listeners<L> {
 }
 
 impl<L: Listener + ?Sized> Listeners<L> {
-    pub fn add(&mut self, listener: Rc<L>) {
+    pub(crate) fn add(&mut self, listener: Rc<L>) {
         self.0.retain(|listener| listener.strong_count() > 0);
         self.0.push(Rc::downgrade(&listener));
     }
 
-    pub fn active(&self) -> impl Iterator<Item = Rc<L>> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = Rc<L>> {
         let live = self.0.iter().filter_map(Weak::upgrade);
         live.filter(|listener| listener.is_active())
     }
 
-    pub fn changed<'r>(&self, rel: RelId, rows: impl Iterator<Item = (&'r Row, i64)> + Clone) {
+    pub(crate) fn changed<'r>(
+        &self,
+        rel: RelId,
+        rows: impl Iterator<Item = (&'r Row, i64)> + Clone,
+    ) {
         for listener in self.active() {
             listener.changed(rel, &mut rows.clone());
         }

@@ -7,7 +7,7 @@ const RUN: usize = 64;
 
 /// Ascending offsets. They take two bytes each, and almost nothing where they are evenly spaced, as the ends of IDs are.
 #[derive(Default)]
-pub struct OffsetList {
+pub(crate) struct OffsetList {
     runs: Vec<Run>,
     narrow: Vec<u16>,
     wide: Vec<usize>,
@@ -31,7 +31,7 @@ enum Run {
 }
 
 impl OffsetList {
-    pub fn with_capacity(capacity: usize) -> OffsetList {
+    pub(crate) fn with_capacity(capacity: usize) -> OffsetList {
         OffsetList {
             runs: Vec::with_capacity(capacity / RUN),
             tail: Vec::with_capacity(capacity.min(RUN)),
@@ -40,7 +40,7 @@ impl OffsetList {
     }
 
     #[inline]
-    pub fn push(&mut self, offset: usize) {
+    pub(crate) fn push(&mut self, offset: usize) {
         self.tail.push(offset);
         if self.tail.len() == RUN {
             self.end_run();
@@ -71,7 +71,7 @@ impl OffsetList {
     }
 
     #[inline]
-    pub fn index(&self, index: usize) -> usize {
+    pub(crate) fn index(&self, index: usize) -> usize {
         let at = index % RUN;
         match <[_]>::get(&self.runs, index / RUN) {
             Some(Run::Even { first, step }) => first + at * *step as usize,
@@ -86,7 +86,7 @@ impl OffsetList {
 
     /// The previous offset, or 0, and this one.
     #[inline]
-    pub fn bounds(&self, index: usize) -> (usize, usize) {
+    pub(crate) fn bounds(&self, index: usize) -> (usize, usize) {
         let at = index % RUN;
         match <[_]>::get(&self.runs, index / RUN) {
             Some(Run::Even { first, step }) if at > 0 => {
@@ -112,14 +112,14 @@ impl OffsetList {
     }
 
     /// The memory in use.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         size_of_val(self.runs.as_slice())
             + size_of_val(self.narrow.as_slice())
             + size_of::<usize>() * (self.wide.len() + self.tail.len())
     }
 
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         RUN * self.runs.len() + self.tail.len()
     }
 }

@@ -8,17 +8,17 @@ pub(crate) struct RelationSet(Vec<u64>);
 impl RelationSet {
     /// The bits of the 64 relations from `64 * at` on.
     #[inline]
-    pub fn word(&self, at: usize) -> u64 {
+    pub(crate) fn word(&self, at: usize) -> u64 {
         self.0.get(at).copied().unwrap_or_default()
     }
 
     #[inline]
-    pub fn contains(&self, rel: &RelId) -> bool {
+    pub(crate) fn contains(&self, rel: &RelId) -> bool {
         self.word(rel.0 as usize / 64) >> (rel.0 % 64) & 1 == 1
     }
 
     #[inline]
-    pub fn set(&mut self, rel: RelId, is_member: bool) {
+    pub(crate) fn set(&mut self, rel: RelId, is_member: bool) {
         let (at, bit) = (rel.0 as usize / 64, rel.0 % 64);
         if at >= self.0.len() {
             self.0.resize(at + 1, 0);
@@ -28,11 +28,11 @@ impl RelationSet {
         }
     }
 
-    pub fn extend(&mut self, all: impl IntoIterator<Item = RelId>) {
+    pub(crate) fn extend(&mut self, all: impl IntoIterator<Item = RelId>) {
         all.into_iter().for_each(|rel| self.set(rel, true));
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = RelId> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = RelId> {
         (0..64 * self.0.len() as u32)
             .map(RelId)
             .filter(|rel| self.contains(rel))

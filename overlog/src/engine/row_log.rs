@@ -17,11 +17,11 @@ pub(crate) struct RowLog {
 pub(crate) struct Position(usize, usize);
 
 impl RowLog {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn push(&mut self, row: &[u8]) {
+    pub(crate) fn push(&mut self, row: &[u8]) {
         let needed = row.len() + size_of::<u32>();
         let is_full = |chunk: &Vec<u8>| chunk.len() + needed > CHUNK;
         if self.chunks.last().is_none_or(is_full) {
@@ -35,14 +35,14 @@ impl RowLog {
         self.len += 1;
     }
 
-    pub fn append(&mut self, other: RowLog) {
+    pub(crate) fn append(&mut self, other: RowLog) {
         self.chunks.extend(other.chunks);
         self.len += other.len;
     }
 
     /// The row at a position, which moves on to the next row.
     #[inline]
-    pub fn read(&self, Position(index, offset): &mut Position) -> Option<&[u8]> {
+    pub(crate) fn read(&self, Position(index, offset): &mut Position) -> Option<&[u8]> {
         let chunk = self.chunks.get(*index)?;
         let (length, rest) = chunk.get(*offset..)?.split_first_chunk()?;
         let row = rest.get(..u32::from_ne_bytes(*length) as usize)?;
@@ -53,14 +53,14 @@ impl RowLog {
         Some(row)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &[u8]> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> + Clone {
         let mut position = Position::default();
         std::iter::from_fn(move || self.read(&mut position))
     }
 
     /// The batch of one arrangement. `write` appends a row in its column order and returns the length of the key.
     /// `key_length` is given if that order is the declared one.
-    pub fn batch(
+    pub(crate) fn batch(
         &self,
         write: impl Fn(&[u8], &mut Vec<u8>) -> usize,
         key_length: Option<impl Fn(&[u8]) -> usize>,

@@ -1,7 +1,7 @@
 //! Binary searches over positions.
 
 /// First index in `from..to` for which the predicate is false; the predicate is true, then false.
-pub fn partition(from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
+pub(crate) fn partition(from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (from, to);
     while low < high {
         let middle = low.midpoint(high);
@@ -15,7 +15,7 @@ pub fn partition(from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize 
 }
 
 /// As [`partition`], but faster when the result is near `from`.
-pub fn gallop(mut from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
+pub(crate) fn gallop(mut from: usize, to: usize, less: impl Fn(usize) -> bool) -> usize {
     let mut reach = 0;
     while from + reach < to && less(from + reach) {
         from += reach + 1;

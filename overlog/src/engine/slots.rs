@@ -99,12 +99,6 @@ impl Values {
         }
     }
 
-    /// Binds and checks the columns of an event's row, one by one.
-    pub fn bind(&mut self, cols: &[Col], row: Columns<'_>) -> bool {
-        let mut all = cols.iter().enumerate();
-        all.all(|(at, col)| self.store(col, row.get(at)))
-    }
-
     /// Whether an event's row has the values that a pattern already knows.
     #[inline]
     pub(crate) fn check_event(&self, pattern: &EventPattern, row: Columns<'_>) -> bool {

@@ -7,10 +7,9 @@ mod slab;
 mod tests;
 mod trace;
 
-pub use crate::engine::offsets::Offsets;
-pub use merger::{Batch, Layout};
-pub use slab::{Slab, hash};
-pub use trace::RowSpine;
+pub(crate) use merger::{Batch, Layout};
+pub(crate) use slab::{Slab, hash};
+pub(crate) use trace::RowSpine;
 
 use crate::packed::Row;
 use differential_dataflow::batcher::merge::MergeBatcher;
@@ -25,37 +24,22 @@ use std::rc::Rc;
 use timely::progress::{Antichain, Stamp};
 
 /// Times are the ticks' numbers.
-pub type Tick = u64;
+pub(crate) type Tick = u64;
 /// Multiplicities.
-pub type Diff = isize;
+pub(crate) type Diff = isize;
 /// An update of an arrangement: key and value are packed columns.
-pub type Update<T, R = Diff> = ((Row, Row), T, R);
-pub type RowBuilder<T, R = Diff> = OrdValBuilder<Layout<T, R>, Vec<Update<T, R>>>;
+pub(crate) type Update<T, R = Diff> = ((Row, Row), T, R);
+pub(crate) type RowBuilder<T, R = Diff> = OrdValBuilder<Layout<T, R>, Vec<Update<T, R>>>;
 /// Sorts updates into batches.
-pub type RowBatcher<T, R = Diff> = MergeBatcher<
+pub(crate) type RowBatcher<T, R = Diff> = MergeBatcher<
     ContainerChunker<Vec<Update<T, R>>>,
     VecMerger<(Row, Row), T, R>,
     RowBuilder<T, R>,
 >;
 /// A shared reader of a trace.
-pub type RowTrace<T, R = Diff> = TraceAgent<RowSpine<T, R>>;
+pub(crate) type RowTrace<T, R = Diff> = TraceAgent<RowSpine<T, R>>;
 /// An arrangement inside a dataflow.
-pub type RowArranged<'scope, T, R = Diff> = Arranged<'scope, RowTrace<T, R>>;
-
-/// A batch of so many changes that all happened at one time: keys and values in order, with what is added to their
-/// multiplicities.
-pub fn batch_of<'r>(
-    changes: impl Iterator<Item = (&'r [u8], &'r [u8], Diff)>,
-    rows: usize,
-    time: Tick,
-) -> Option<Batch<Tick>> {
-    let capacity = BatchCapacity {
-        rows,
-        hashed: true,
-        ..BatchCapacity::default()
-    };
-    build_batch(changes, capacity, time)
-}
+pub(crate) type RowArranged<'scope, T, R = Diff> = Arranged<'scope, RowTrace<T, R>>;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BatchCapacity {
@@ -65,7 +49,8 @@ pub(crate) struct BatchCapacity {
     pub hashed: bool,
 }
 
-/// As [`batch_of`].
+/// A batch of changes that all happened at one time: keys and values in order, with what is added to their
+/// multiplicities.
 pub(crate) fn build_batch<'r>(
     changes: impl Iterator<Item = (&'r [u8], &'r [u8], Diff)>,
     capacity: BatchCapacity,

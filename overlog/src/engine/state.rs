@@ -69,18 +69,18 @@ impl State {
     }
 
     /// The primary arrangement of a table or kept view.
-    pub fn primary(&self, rel: RelId) -> &IndexDef {
+    pub(crate) fn primary(&self, rel: RelId) -> &IndexDef {
         let id = self.indexes.of(rel).first().copied().unwrap_or(IndexId(0));
         self.indexes.get(id)
     }
 
     /// Tables and views.
-    pub fn flows(&self) -> Ref<'_, Flows> {
+    pub(crate) fn flows(&self) -> Ref<'_, Flows> {
         self.flows.borrow()
     }
 
     /// Mutable access to tables and views.
-    pub fn flows_mut(&self) -> RefMut<'_, Flows> {
+    pub(crate) fn flows_mut(&self) -> RefMut<'_, Flows> {
         self.flows.borrow_mut()
     }
 
@@ -90,7 +90,7 @@ impl State {
     }
 
     /// Brings the views that lag up to date with these tables.
-    pub fn catch_up_with(&self, tables: &[RelId]) {
+    pub(crate) fn catch_up_with(&self, tables: &[RelId]) {
         if !tables.is_empty() {
             self.flows.borrow_mut().catch_up_with(tables);
         }
@@ -109,7 +109,7 @@ impl State {
     }
 
     /// Adds a row. Returns false for a duplicate.
-    pub fn add_event(&self, rel: RelId, row: &[u8]) -> bool {
+    pub(crate) fn add_event(&self, rel: RelId, row: &[u8]) -> bool {
         let before = self.event_count(rel);
         self.add_events(rel, [Columns::new(row, &[])]);
         self.event_count(rel) > before
@@ -128,12 +128,6 @@ impl State {
         }
     }
 
-    /// Discards the tick's events and the memoized answers of on-demand views.
-    pub fn clear_events(&self) {
-        self.clear_event_rows();
-        self.lazy.clear();
-    }
-
     pub(crate) fn clear_event_rows(&self) {
         for rel in self.filled.borrow_mut().drain(..) {
             if let Some(rows) = self.events.get(rel.0 as usize) {
@@ -143,7 +137,7 @@ impl State {
     }
 
     /// Discards the memoized answers of on-demand views.
-    pub fn clear_lazy(&self) {
+    pub(crate) fn clear_lazy(&self) {
         self.lazy.clear();
     }
 
@@ -173,13 +167,8 @@ impl State {
         }
     }
 
-    /// Sets the row of `sys_tick`.
-    pub fn set_tick(&self, row: &Row) {
-        row.as_bytes().clone_into(&mut self.tick_row.borrow_mut());
-    }
-
     /// Resets the count of rows read and sets its limit.
-    pub fn set_limit(&self, rows: u64) {
+    pub(crate) fn set_limit(&self, rows: u64) {
         self.steps.set(0);
         self.limit.set(rows);
     }
@@ -210,7 +199,7 @@ impl State {
     ///
     /// # Errors
     /// The view is unavailable or exceeds a limit.
-    pub fn rows_of(&self, rel: RelId) -> Result<Vec<Row>, String> {
+    pub(crate) fn rows_of(&self, rel: RelId) -> Result<Vec<Row>, String> {
         if let Some(why) = self.flows().off().get(&rel) {
             return Err(why.clone());
         }

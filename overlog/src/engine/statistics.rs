@@ -189,7 +189,7 @@ pub(crate) struct DataflowMeter {
 
 impl DataflowMeter {
     /// A meter that also counts updates that are not arranged yet, which takes an operator for each arrangement.
-    pub fn for_budget() -> Rc<DataflowMeter> {
+    pub(crate) fn for_budget() -> Rc<DataflowMeter> {
         Rc::new(DataflowMeter {
             has_budget: true,
             ..DataflowMeter::default()
@@ -197,7 +197,7 @@ impl DataflowMeter {
     }
 
     /// The memory of the operators. Must not be called during a step.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.gauges
             .borrow()
             .iter()
@@ -209,7 +209,7 @@ impl DataflowMeter {
     ///
     /// One step of a worker runs all its active dataflows, and timely's own log has no place for the host's clock. The
     /// operators are therefore in a scope whose calls are measured. It has no inputs or outputs, so it reports no progress.
-    pub fn install<T: Timestamp + Refines<()>, R>(
+    pub(crate) fn install<T: Timestamp + Refines<()>, R>(
         self: &Rc<Self>,
         worker: &mut Worker,
         name: &str,
@@ -230,12 +230,12 @@ impl DataflowMeter {
         result
     }
 
-    pub fn set_clock(&self, clock: &Clock) {
+    pub(crate) fn set_clock(&self, clock: &Clock) {
         *self.clock.borrow_mut() = Some(Rc::clone(clock));
     }
 
     /// Counts and times one step.
-    pub fn measure<R>(&self, step: impl FnOnce() -> R) -> R {
+    pub(crate) fn measure<R>(&self, step: impl FnOnce() -> R) -> R {
         let now = || self.clock.borrow().as_ref().map_or(0, |clock| clock());
         let start = now();
         let result = step();
@@ -246,7 +246,12 @@ impl DataflowMeter {
     }
 
     /// The present values. Must not be called during a step.
-    pub fn read(&self, name: String, kind: &'static str, operators: usize) -> DataflowStatistics {
+    pub(crate) fn read(
+        &self,
+        name: String,
+        kind: &'static str,
+        operators: usize,
+    ) -> DataflowStatistics {
         let sizes: Vec<_> = self.gauges.borrow().iter().map(|gauge| gauge()).collect();
         DataflowStatistics {
             name,

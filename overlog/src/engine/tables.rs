@@ -53,14 +53,17 @@ struct Arrangement {
 
 /// Writes a table's arrangements. Building a batch would dominate a small tick, so changes are buffered until there are
 /// many or a view needs them.
-pub struct TableWriter {
+pub(crate) struct TableWriter {
     arrangements: Vec<Arrangement>,
     now: Tick,
 }
 
 impl TableWriter {
     /// Creates an empty table and the traces of its arrangements.
-    pub fn new(rel: RelId, indexes: &Indexes) -> (TableWriter, BTreeMap<IndexId, RowTrace<Tick>>) {
+    pub(crate) fn new(
+        rel: RelId,
+        indexes: &Indexes,
+    ) -> (TableWriter, BTreeMap<IndexId, RowTrace<Tick>>) {
         let mut traces = BTreeMap::new();
         let mut arrangements = Vec::new();
         for id in indexes.of(rel) {
@@ -89,7 +92,7 @@ impl TableWriter {
     }
 
     /// Buffers changes for each arrangement. Returns the size of the largest buffer.
-    pub fn keep(&self, changes: &[Delta], recent: &mut [Rc<Recent>]) -> usize {
+    pub(crate) fn keep(&self, changes: &[Delta], recent: &mut [Rc<Recent>]) -> usize {
         let mut most = 0;
         for arrangement in &self.arrangements {
             if let Some(recent) = recent.get_mut(arrangement.id.0) {
@@ -105,7 +108,7 @@ impl TableWriter {
     }
 
     /// Flushes buffered changes at time `now - 1` and advances the traces to `now`.
-    pub fn advance(&mut self, now: Tick, recent: &mut [Rc<Recent>]) {
+    pub(crate) fn advance(&mut self, now: Tick, recent: &mut [Rc<Recent>]) {
         if self.now >= now {
             return;
         }
@@ -187,7 +190,7 @@ impl Arrangement {
 }
 
 /// Arranges rows in an index's column order.
-pub fn arrange_by<'scope, T: Timestamp + Lattice>(
+pub(crate) fn arrange_by<'scope, T: Timestamp + Lattice>(
     rows: Rows<'scope, T>,
     def: &IndexDef,
 ) -> RowArranged<'scope, T> {
@@ -207,7 +210,7 @@ pub(crate) fn route(key: &[u8]) -> u64 {
 }
 
 /// Arranges pairs of key and value. With several workers, each gets a share of the keys.
-pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + ExchangeData>(
+pub(crate) fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + ExchangeData>(
     mut pairs: VecCollection<'scope, T, (Row, Row), R>,
 ) -> RowArranged<'scope, T, R> {
     if pairs.inner.scope().peers() > 1 {
@@ -230,7 +233,7 @@ pub fn arrange_pairs<'scope, T: Timestamp + Lattice, R: Semigroup + ExchangeData
 }
 
 /// Splits a row into the key and value of a column order.
-pub fn permute(row: &Row, order: &[usize], key_columns: usize) -> (Row, Row) {
+pub(crate) fn permute(row: &Row, order: &[usize], key_columns: usize) -> (Row, Row) {
     let bytes = row.as_bytes();
     if is_identity(order) {
         let (key, val) = bytes.split_at(end_of(bytes, key_columns));
@@ -257,7 +260,7 @@ fn is_identity(order: &[usize]) -> bool {
 }
 
 /// The byte length of a row's first `columns` columns.
-pub fn end_of(bytes: &[u8], columns: usize) -> usize {
+pub(crate) fn end_of(bytes: &[u8], columns: usize) -> usize {
     let mut end = 0;
     for _ in 0..columns {
         end += packed::skip(bytes.get(end..).unwrap_or_default());
@@ -280,7 +283,7 @@ fn gather(columns: &[&[u8]], order: &[usize]) -> Row {
 }
 
 /// The packed values of a row.
-pub fn columns_of(bytes: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn columns_of(bytes: &[u8]) -> Vec<&[u8]> {
     let mut columns = Vec::with_capacity(16);
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -295,7 +298,7 @@ pub fn columns_of(bytes: &[u8]) -> Vec<&[u8]> {
 }
 
 /// Puts a row of an arrangement back into the relation's own column order.
-pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
+pub(crate) fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
     let mut out = Vec::with_capacity(key.len() + val.len());
     if is_identity(order) {
         out.extend_from_slice(key);
@@ -321,7 +324,7 @@ pub fn restore_order(key: &[u8], val: &[u8], order: &[usize]) -> Row {
 /// # Errors
 /// The value has the wrong type.
 #[inline]
-pub fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<(), String> {
+pub(crate) fn check_column(relation: &Relation, column: usize, value: &[u8]) -> Result<(), String> {
     let Some(declared) = relation.columns.get(column) else {
         return Ok(());
     };
@@ -347,7 +350,7 @@ fn type_mismatch(relation: &Relation, declared: &crate::ir::Column, value: &[u8]
 ///
 /// # Errors
 /// A value has the wrong type.
-pub fn check_row(relation: &Relation, row: &[u8]) -> Result<(), String> {
+pub(crate) fn check_row(relation: &Relation, row: &[u8]) -> Result<(), String> {
     let mut rest = row;
     for column in 0..relation.columns.len() {
         let (value, after) = packed::split_first(rest);

@@ -44,7 +44,7 @@ pub(crate) use by_key::Backfill;
 use by_key::ByKey;
 pub(crate) use complete::{Complete, Inputs};
 use count::TableCount;
-pub use merge::{merge_rows, merge_value};
+pub(crate) use merge::{merge_rows, merge_value};
 use recursion::{Named, has_lattice, recursive_views};
 use rollup::Deferral;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,10 +55,10 @@ use timely::worker::Worker;
 pub(crate) use batches::for_each_update;
 pub(crate) use continuous::render_continuous;
 pub(crate) use pacing::Backlogs;
-pub use sink::Sink;
+pub(crate) use sink::Sink;
 
 /// The dataflow of one view, or of views that depend on one another.
-pub struct ViewFlow {
+pub(crate) struct ViewFlow {
     /// The views.
     pub members: Vec<RelId>,
     /// The input relations, excluding `members`.
@@ -73,13 +73,13 @@ pub struct ViewFlow {
 
 impl ViewFlow {
     /// Whether the arrangements reflect all changes before `now`.
-    pub fn done(&self, now: Tick) -> bool {
+    pub(crate) fn done(&self, now: Tick) -> bool {
         self.uppers.iter().all(|upper| upper.get() >= now)
     }
 
     /// Installs the dataflow for a component of kept views and adds its traces. `rounds` is the iteration limit if the
     /// component is recursive.
-    pub fn install(
+    pub(crate) fn install(
         worker: &mut Worker,
         program: &Program,
         members: &[RelId],

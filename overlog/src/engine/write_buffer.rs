@@ -85,7 +85,7 @@ const MAX_REUSED_BYTES: usize = 256 << 10;
 
 /// A lookup key that matches at most one row.
 #[derive(Clone, Copy, Debug)]
-pub struct Point<'k> {
+pub(crate) struct Point<'k> {
     /// Packed leading columns.
     pub prefix: &'k [u8],
     /// The byte length of the unique prefix.
@@ -269,7 +269,7 @@ impl Recent {
     }
 
     /// The keys, values and diffs, in row order.
-    pub fn in_order(&self) -> impl Iterator<Item = (&[u8], &[u8], Diff)> {
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = (&[u8], &[u8], Diff)> {
         let changes = self.order().iter();
         let changes = changes.filter_map(|at| self.changed.get(*at));
         changes.map(|c| {
@@ -280,7 +280,7 @@ impl Recent {
 
     /// Looks up the change that inserted a row. `None` means unchanged, and `Some(None)` means that no row matches anymore.
     #[inline]
-    pub fn point(&self, hash: u64, point: &Point<'_>) -> Option<Option<usize>> {
+    pub(crate) fn point(&self, hash: u64, point: &Point<'_>) -> Option<Option<usize>> {
         let get = |at: usize| self.changed.get(at);
         let same = |at: &usize| get(*at).is_some_and(|c| c.hash == hash);
         let mut next = *self.newest.find(hash, same)?;
@@ -339,7 +339,7 @@ impl Recent {
     }
 
     /// The diff at a position in row order.
-    pub fn multiplicity(&self, at: usize) -> Diff {
+    pub(crate) fn multiplicity(&self, at: usize) -> Diff {
         self.diff(self.order().get(at).copied().unwrap_or(NONE))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 type Outcome = Result<Value, EvalError>;
 
-pub fn builtins() -> &'static [Function] {
+pub(crate) fn builtins() -> &'static [Function] {
     static ALL: OnceLock<Vec<Function>> = OnceLock::new();
     ALL.get_or_init(|| {
         let mut all = [texts(), lists(), numbers(), conversions()].concat();

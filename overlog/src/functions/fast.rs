@@ -78,7 +78,7 @@ pub fn range(from: i64, to: i64) -> Option<std::ops::Range<i64>> {
 }
 
 /// The bytes of a list after its first element, including the terminator.
-pub fn behind_first(list: &[u8]) -> Option<&[u8]> {
+pub(crate) fn behind_first(list: &[u8]) -> Option<&[u8]> {
     let first = packed::list_items(list).next()?;
     list.get(1 + first.len()..)
 }

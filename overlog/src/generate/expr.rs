@@ -12,7 +12,7 @@ const FLOAT: Ty = Ty::Packed(Type::Float);
 
 impl Function<'_> {
     /// The code for an expression, and its natural representation.
-    pub fn expr(&mut self, e: &Expr) -> (String, Ty) {
+    pub(crate) fn expr(&mut self, e: &Expr) -> (String, Ty) {
         match e {
             Expr::Const(c) => constant(c.packed()),
             Expr::Var(v) => {
@@ -50,7 +50,7 @@ impl Function<'_> {
     }
 
     /// The code for an expression in a given representation, with a runtime type check if necessary.
-    pub fn expr_as(&mut self, e: &Expr, want: Ty) -> String {
+    pub(crate) fn expr_as(&mut self, e: &Expr, want: Ty) -> String {
         if let (Expr::Cond(c, a, b), Ty::Packed(_)) = (e, want) {
             return self.choice(c, a, b, want);
         }

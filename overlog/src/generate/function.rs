@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Column<'c> = (usize, &'c Col, Ty);
 
 /// The generator state for one rule and driving event.
-pub struct Function<'g> {
+pub(crate) struct Function<'g> {
     pub plans: &'g Plans<'g>,
     pub plan: &'g EventRule,
     pub rule: &'g Rule,
@@ -34,7 +34,7 @@ pub struct Function<'g> {
 }
 
 impl<'g> Function<'g> {
-    pub fn body_of(
+    pub(crate) fn body_of(
         plans: &'g Plans<'g>,
         plan: &'g EventRule,
         rule: &'g Rule,
@@ -44,7 +44,7 @@ impl<'g> Function<'g> {
     }
 
     /// Generates code in two passes. The first discovers how variables are used.
-    pub fn in_two_passes(
+    pub(crate) fn in_two_passes(
         plans: &'g Plans<'g>,
         plan: &'g EventRule,
         rule: &'g Rule,
@@ -110,34 +110,34 @@ impl<'g> Function<'g> {
         format!("{all}{before}{}{after}    Some(())\n", self.out)
     }
 
-    pub fn line(&mut self, text: &str) {
+    pub(crate) fn line(&mut self, text: &str) {
         self.out += &"    ".repeat(self.open + 1);
         self.out += text;
         self.out.push('\n');
     }
 
     /// The code generated so far.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.out
     }
 
     /// Removes and returns the code after an offset.
-    pub fn split_off(&mut self, start: usize) -> String {
+    pub(crate) fn split_off(&mut self, start: usize) -> String {
         self.out.split_off(start)
     }
 
     /// A unique suffix for a name.
-    pub fn name(&mut self) -> usize {
+    pub(crate) fn name(&mut self) -> usize {
         self.names += 1;
         self.names
     }
 
-    pub fn type_of(&self, slot: usize) -> Ty {
+    pub(crate) fn type_of(&self, slot: usize) -> Ty {
         self.types.get(&slot).copied().unwrap_or(Ty::ANY)
     }
 
     /// Records an access to a list's leading elements, and returns whether the list is already split.
-    pub fn has_parts(&mut self, slot: usize, elements: usize) -> bool {
+    pub(crate) fn has_parts(&mut self, slot: usize, elements: usize) -> bool {
         let (times, most) = self.asked.entry(slot).or_default();
         *times += 1;
         *most = elements.max(*most);
@@ -145,14 +145,14 @@ impl<'g> Function<'g> {
     }
 
     /// Records whether a variable is needed in packed or native form.
-    pub fn wants(&mut self, slot: usize, packed: bool) {
+    pub(crate) fn wants(&mut self, slot: usize, packed: bool) {
         match packed {
             true => self.wanted.0.insert(slot),
             false => self.wanted.1.insert(slot),
         };
     }
 
-    pub fn set(&mut self, slot: usize, value: &str, ty: Ty) {
+    pub(crate) fn set(&mut self, slot: usize, value: &str, ty: Ty) {
         self.line(&format!("let v{slot} = {value};"));
         if let Some(elements) = self.parts.get(&slot) {
             self.line(&format!("let l{slot} = parts::<{elements}>(v{slot});"));
@@ -162,13 +162,13 @@ impl<'g> Function<'g> {
     }
 
     /// The run of a variable that was split off a row with its neighbors, and its position there.
-    pub fn run_of(&self, e: &Expr) -> Option<(usize, usize)> {
+    pub(crate) fn run_of(&self, e: &Expr) -> Option<(usize, usize)> {
         let Expr::Var(v) = e else { return None };
         self.runs.get(&(v.0 as usize)).copied()
     }
 
     /// Opens a loop, which becomes the target of `miss`. A `for` would compile more slowly.
-    pub fn enter(&mut self, label: usize, pattern: &str, iterator: &str) {
+    pub(crate) fn enter(&mut self, label: usize, pattern: &str, iterator: &str) {
         self.line(&format!("let mut it = {iterator};"));
         self.line(&format!(
             "'l{label}: while let Some({pattern}) = Iterator::next(&mut it) {{"
@@ -178,7 +178,7 @@ impl<'g> Function<'g> {
     }
 
     /// Closes blocks until `open` remain.
-    pub fn leave(&mut self, open: usize) {
+    pub(crate) fn leave(&mut self, open: usize) {
         while self.open > open {
             self.open -= 1;
             self.line("}");
@@ -186,7 +186,7 @@ impl<'g> Function<'g> {
     }
 
     /// Skips the binding if a condition holds.
-    pub fn miss_if(&mut self, condition: &str) {
+    pub(crate) fn miss_if(&mut self, condition: &str) {
         let line = format!("if {condition} {{ {}; }}", self.miss);
         self.line(&line);
     }
@@ -200,7 +200,7 @@ impl<'g> Function<'g> {
     }
 
     /// Binds or compares a column.
-    pub fn bind(&mut self, col: &Col, value: &str, ty: Ty) {
+    pub(crate) fn bind(&mut self, col: &Col, value: &str, ty: Ty) {
         match col {
             Col::Skip => {}
             Col::Bind(slot) => self.set(*slot, value, ty),
@@ -213,7 +213,7 @@ impl<'g> Function<'g> {
     }
 
     /// Writes the steps of a body.
-    pub fn body(&mut self, body: &Body) {
+    pub(crate) fn body(&mut self, body: &Body) {
         for step in &body.steps {
             match step {
                 Step::Test(e) => {
@@ -332,7 +332,7 @@ impl<'g> Function<'g> {
     }
 
     /// Opens a loop over the rows of a relation.
-    pub fn source(&mut self, source: &Source, cols: &[Col]) {
+    pub(crate) fn source(&mut self, source: &Source, cols: &[Col]) {
         match source {
             Source::Tick => {
                 for (c, col) in cols.iter().enumerate() {
@@ -445,7 +445,7 @@ impl<'g> Function<'g> {
     }
 
     /// Converts a lookup key to a column's type. A type mismatch is a miss, not an error.
-    pub fn as_key(&mut self, value: String, have: Ty, want: Ty) -> String {
+    pub(crate) fn as_key(&mut self, value: String, have: Ty, want: Ty) -> String {
         let into = match (have, want) {
             (Ty::Packed(_), Ty::Int) => "as_int",
             (Ty::Packed(_), Ty::Bool) => "as_bool",
@@ -569,7 +569,7 @@ impl<'g> Function<'g> {
 }
 
 /// The code fragments that compute an aggregate.
-pub struct Accumulator {
+pub(crate) struct Accumulator {
     /// The Rust type.
     pub rust: String,
     /// The call that adds a contribution.
@@ -583,7 +583,7 @@ pub struct Accumulator {
 
 impl Function<'_> {
     /// The code that accumulates the current binding.
-    pub fn accumulator(&mut self, agg: &Aggregate) -> Accumulator {
+    pub(crate) fn accumulator(&mut self, agg: &Aggregate) -> Accumulator {
         use crate::ir::AggOp;
         let args: Vec<(String, Ty)> = agg.args.iter().map(|e| self.expr(e)).collect();
         let arg = |at: usize| {

@@ -7,7 +7,7 @@ use crate::plan::Body;
 
 impl Function<'_> {
     /// Emits the head and closes all loops. Returns the code to place before and after the loops.
-    pub fn head(&mut self, target: Option<&Body>) -> (String, String) {
+    pub(crate) fn head(&mut self, target: Option<&Body>) -> (String, String) {
         if self.plan.grouped {
             return self.grouped();
         }

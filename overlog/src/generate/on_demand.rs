@@ -9,7 +9,7 @@ use crate::plan::{Body, EventRule, graph, known_body, slots};
 use std::collections::BTreeSet;
 
 /// The name of its function.
-pub fn name((view, known): &DemandPattern) -> String {
+pub(crate) fn name((view, known): &DemandPattern) -> String {
     let known: String = known.iter().map(|k| if *k { '1' } else { '0' }).collect();
     format!("d{}_{known}", view.0)
 }
@@ -21,7 +21,7 @@ impl<'p> Plans<'p> {
     }
 
     /// The views that can be compiled. Views with recursion, lattice columns, facts or head aggregates are interpreted.
-    pub fn functions_of(&self) -> BTreeSet<RelId> {
+    pub(crate) fn functions_of(&self) -> BTreeSet<RelId> {
         let strata = graph::view_strata(self.program);
         let is_recursive = |view: &RelId| {
             let component = strata.of.get(view);
@@ -43,7 +43,7 @@ impl<'p> Plans<'p> {
     }
 
     /// Emits the view functions that rules call, directly or indirectly.
-    pub fn on_demand(&self, out: &mut String) -> Result<(), RunError> {
+    pub(crate) fn on_demand(&self, out: &mut String) -> Result<(), RunError> {
         let mut written = BTreeSet::new();
         loop {
             let asked = self.asked.borrow().difference(&written).next().cloned();
@@ -128,7 +128,7 @@ impl Function<'_> {
     }
 
     /// Opens a loop over a view's rows, and returns the suffix of the row variable.
-    pub fn ask(&mut self, view: RelId, known: &[Option<(String, Ty)>]) -> usize {
+    pub(crate) fn ask(&mut self, view: RelId, known: &[Option<(String, Ty)>]) -> usize {
         let mut args = String::new();
         for (c, value) in known.iter().enumerate() {
             if let Some((value, have)) = value {

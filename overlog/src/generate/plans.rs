@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// A view and its bound columns.
-pub type DemandPattern = (RelId, Vec<bool>);
+pub(crate) type DemandPattern = (RelId, Vec<bool>);
 
 pub(super) struct Plans<'p> {
     pub(super) program: &'p Program,

@@ -5,7 +5,7 @@ use crate::packed;
 
 /// Values in compiled rules: ints and bools are native, and all others stay packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ty {
+pub(crate) enum Ty {
     Int,
     Bool,
     /// A packed value and its static type, which may be `Any`.
@@ -14,11 +14,11 @@ pub enum Ty {
 
 impl Ty {
     /// Packed, and of a type that is known only when the rule runs.
-    pub const ANY: Ty = Ty::Packed(Type::Any);
-    pub const LIST: Ty = Ty::Packed(Type::List);
+    pub(crate) const ANY: Ty = Ty::Packed(Type::Any);
+    pub(crate) const LIST: Ty = Ty::Packed(Type::List);
 
     /// The representation of a column type.
-    pub fn of(ty: Type) -> Ty {
+    pub(crate) fn of(ty: Type) -> Ty {
         match ty {
             Type::Int => Ty::Int,
             Type::Bool => Ty::Bool,
@@ -26,7 +26,7 @@ impl Ty {
         }
     }
 
-    pub fn rust(self) -> &'static str {
+    pub(crate) fn rust(self) -> &'static str {
         match self {
             Ty::Int => "i64",
             Ty::Bool => "bool",
@@ -35,7 +35,7 @@ impl Ty {
     }
 
     /// The function that decodes this representation from a row.
-    pub fn take(self) -> &'static str {
+    pub(crate) fn take(self) -> &'static str {
         match self {
             Ty::Int => "take_int",
             Ty::Bool => "take_bool",
@@ -45,17 +45,17 @@ impl Ty {
 }
 
 /// The name of a relation's row type, with a lifetime if it borrows packed values.
-pub fn row_type(id: RelId, relation: &Relation) -> String {
+pub(crate) fn row_type(id: RelId, relation: &Relation) -> String {
     format!("R{}{}", id.0, lifetime(relation))
 }
 
 /// The struct that [`row_type`] is an alias of.
-pub fn shape_type(relation: &Relation) -> String {
+pub(crate) fn shape_type(relation: &Relation) -> String {
     shape_name(relation) + lifetime(relation)
 }
 
 /// The name of that struct: one letter per column.
-pub fn shape_name(relation: &Relation) -> String {
+pub(crate) fn shape_name(relation: &Relation) -> String {
     let letters = relation.columns.iter().map(|c| match Ty::of(c.ty) {
         Ty::Int => 'i',
         Ty::Bool => 'b',
@@ -74,17 +74,17 @@ fn lifetime(relation: &Relation) -> &'static str {
 }
 
 /// Packed bytes as a Rust pattern.
-pub fn pattern(bytes: &[u8]) -> String {
+pub(crate) fn pattern(bytes: &[u8]) -> String {
     let escaped: String = bytes.iter().map(|b| format!("\\x{b:02x}")).collect();
     format!("b\"{escaped}\"")
 }
 
 /// Packed bytes as a Rust literal.
-pub fn literal(bytes: &[u8]) -> String {
+pub(crate) fn literal(bytes: &[u8]) -> String {
     format!("({} as B)", pattern(bytes))
 }
 
-pub fn constant(bytes: &[u8]) -> (String, Ty) {
+pub(crate) fn constant(bytes: &[u8]) -> (String, Ty) {
     match packed::type_of(bytes) {
         Some(Type::Int) => {
             let int = packed::unpack_int(bytes).unwrap_or_default();
@@ -102,7 +102,7 @@ pub fn constant(bytes: &[u8]) -> (String, Ty) {
 }
 
 /// Converts a value between representations.
-pub fn convert(value: String, have: Ty, want: Ty) -> String {
+pub(crate) fn convert(value: String, have: Ty, want: Ty) -> String {
     match (have, want) {
         (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) | (Ty::Packed(_), Ty::ANY) => value,
         (Ty::Packed(a), Ty::Packed(b)) if a == b => value,
@@ -117,7 +117,7 @@ pub fn convert(value: String, have: Ty, want: Ty) -> String {
 }
 
 /// An equality test between any two representations.
-pub fn equal(a: &str, ta: Ty, b: &str, tb: Ty) -> String {
+pub(crate) fn equal(a: &str, ta: Ty, b: &str, tb: Ty) -> String {
     match (ta, tb) {
         (Ty::Packed(_), Ty::Packed(_)) => format!("same({a}, {b})"),
         (Ty::Int, Ty::Int) | (Ty::Bool, Ty::Bool) => {

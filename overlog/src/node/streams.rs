@@ -4,14 +4,9 @@ use super::Node;
 use crate::Prepared;
 use crate::engine::dataflows::ids;
 use crate::engine::interpreter::World;
-use crate::functions::Function;
-use crate::ir::{Program, RelId, Rule};
+use crate::ir::RelId;
 use crate::packed::Row;
-use crate::plan::graph::reads_through;
-use crate::query::{
-    Budget, Database, Executor, Limits, Page, Query, Selection, Stream, Subscription, Tree,
-};
-use std::sync::Arc;
+use crate::query::{Budget, Database, Executor, Limits, Page, Selection, Stream, Tree};
 
 impl Node {
     /// Starts a query on the present state.
@@ -108,67 +103,7 @@ impl Node {
     /// # Errors
     /// As for [`Node::select`] and [`Node::advance`].
     pub fn select_all(&mut self, query: &Prepared, budget: Budget) -> Result<Vec<Row>, String> {
-        Query::start(self.executor(), query, budget)?.finish()
-    }
-
-    /// Starts a query of one rule on the present state. Calls of [`Query::step`] can be interleaved with runs.
-    ///
-    /// # Errors
-    /// As for [`Node::select`].
-    pub fn query(
-        &mut self,
-        rule: &Rule,
-        functions: &[Function],
-        budget: Budget,
-    ) -> Result<Query, String> {
-        let query = self.prepared(rule, functions);
-        Query::start(self.executor(), &query, budget)
-    }
-
-    /// Maintains the result of one rule. [`Node::changes`] returns the initial rows, and then the net changes. The
-    /// changes of its inputs are queued between those calls.
-    ///
-    /// # Errors
-    /// As for [`Node::select`].
-    pub fn subscribe(
-        &mut self,
-        rule: &Rule,
-        functions: &[Function],
-    ) -> Result<Subscription, String> {
-        let query = self.prepared(rule, functions);
-        let stream = self.executor().subscribe(&query)?;
-        Ok(self.subscriptions.add(stream))
-    }
-
-    /// Ends a subscription.
-    pub fn unsubscribe(&mut self, subscription: Subscription) {
-        self.subscriptions.remove(subscription);
-    }
-
-    /// The rows added and the rows removed since the last call, both sorted.
-    ///
-    /// # Errors
-    /// The query reads an unavailable view; changes are then retained until the view is available again. Or the call
-    /// exceeded the default [`Budget`], which ends the subscription.
-    pub fn changes(&mut self, subscription: Subscription) -> Result<(Vec<Row>, Vec<Row>), String> {
-        let mut all = std::mem::take(&mut self.subscriptions);
-        let changes = all.changes(&self.executor(), subscription);
-        self.subscriptions = all;
-        changes
-    }
-
-    /// A rule as a query of this node's program.
-    fn prepared(&self, rule: &Rule, functions: &[Function]) -> Prepared {
-        let mut program = Program::clone(&self.program);
-        let read = reads_through(&program, &rule.body);
-        // The executor's limits on the size of rules then apply only to those that the query needs.
-        program.rules.retain(|rule| read.contains(&rule.head.rel));
-        program.functions = functions.to_vec();
-        Prepared {
-            program: Arc::new(program),
-            rule: rule.clone(),
-            columns: Vec::new(),
-        }
+        self.executor().collect(query, budget)
     }
 
     /// An upper bound of the rows in all tables and kept views.

@@ -250,7 +250,7 @@ impl Parser {
 }
 
 /// Whether a name is spelled like a variable.
-pub fn is_variable(name: &str) -> bool {
+pub(crate) fn is_variable(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_uppercase() || c == '_')
 }
 

@@ -374,7 +374,7 @@ fn continues_expression(tok: &Tok) -> bool {
     }
 }
 
-pub fn aggregate_named(name: &str) -> Option<AggOp> {
+pub(crate) fn aggregate_named(name: &str) -> Option<AggOp> {
     Some(match name {
         "count" => AggOp::Count,
         "sum" => AggOp::Sum,

@@ -9,7 +9,7 @@ use crate::plan::{EventRule, Schedule};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of conditions on a stage's events. A stage that has fewer repeats them.
-pub(crate) const CONDITIONS: usize = 3;
+const CONDITIONS: usize = 3;
 
 /// For 64 consecutive stages, a bit each, in one word per condition.
 pub(crate) type Word = [u64; CONDITIONS];
@@ -39,7 +39,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    pub fn new(
+    pub(crate) fn new(
         program: &Program,
         schedule: &Schedule,
         stages: &[Stage],
@@ -103,7 +103,7 @@ impl Conditions {
     }
 
     /// The events of a rule that may be empty although its stage runs.
-    pub fn unchecked(
+    pub(crate) fn unchecked(
         &self,
         program: &Program,
         schedule: &Schedule,

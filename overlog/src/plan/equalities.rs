@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The names of the hidden views start with this. Inlining one would undo the rewrite.
-pub const INDEX_PREFIX: &str = "$index";
+pub(crate) const INDEX_PREFIX: &str = "$index";
 
 /// Assignments are followed to this depth to find the atom that a value comes from.
 const MAX_SUBSTITUTIONS: usize = 3;
 
 /// Rewrites a query and its helpers for the executor.
-pub fn of_query(query: &Prepared) -> Cow<'_, Prepared> {
+pub(crate) fn of_query(query: &Prepared) -> Cow<'_, Prepared> {
     let mut rewriter = Rewriter::new(&query.program, false);
     let own = query.rule.span.source;
     let helpers = rewriter.views(|rule| rule.span.source == own);

@@ -70,12 +70,12 @@ fn replicated_tables(program: &Program) -> impl Iterator<Item = (RelId, RelId)> 
 }
 
 /// The events by which tables are replicated.
-pub(crate) fn log_events(program: &Program) -> BTreeSet<RelId> {
+pub fn log_events(program: &Program) -> BTreeSet<RelId> {
     replicated_tables(program).map(|(_, by)| by).collect()
 }
 
 /// The replicated tables, and the relations between them and their log events.
-pub(crate) fn replicated(program: &Program) -> BTreeSet<RelId> {
+pub fn replicated(program: &Program) -> BTreeSet<RelId> {
     let mut inputs = BTreeMap::<RelId, BTreeSet<RelId>>::new();
     for rule in &program.rules {
         reads(&rule.body, inputs.entry(rule.head.rel).or_default());
@@ -91,7 +91,7 @@ pub(crate) fn replicated(program: &Program) -> BTreeSet<RelId> {
 }
 
 /// The rules of each view that has any.
-pub fn rules_by_view(program: &Program) -> BTreeMap<RelId, Vec<&Rule>> {
+pub(crate) fn rules_by_view(program: &Program) -> BTreeMap<RelId, Vec<&Rule>> {
     let mut rules = BTreeMap::<_, Vec<_>>::new();
     for rule in program.view_rules() {
         rules.entry(rule.head.rel).or_default().push(rule);
@@ -100,7 +100,7 @@ pub fn rules_by_view(program: &Program) -> BTreeMap<RelId, Vec<&Rule>> {
 }
 
 /// The strata of events within a tick.
-pub fn event_strata(program: &Program) -> Strata {
+pub(crate) fn event_strata(program: &Program) -> Strata {
     strata(
         program,
         |rule| rule.head.action == Action::Emit,
@@ -120,7 +120,7 @@ pub fn has_only_linear_event_recursion(program: &Program) -> bool {
     })
 }
 
-pub fn view_strata(program: &Program) -> Strata {
+pub(crate) fn view_strata(program: &Program) -> Strata {
     strata(
         program,
         |rule| rule.head.action == Action::Derive,

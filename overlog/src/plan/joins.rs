@@ -7,7 +7,7 @@ use crate::plan::rollup::Rollup;
 use std::collections::BTreeSet;
 
 /// Calls `note` with the relation and key columns of each join in a kept view.
-pub fn join_needs(
+pub(crate) fn join_needs(
     program: &Program,
     kept: impl Fn(RelId) -> bool,
     note: &mut dyn FnMut(RelId, BTreeSet<usize>),

@@ -17,7 +17,7 @@ pub use crate::ir::compares;
 const SMALL: u128 = 1 << 32;
 
 /// The views that may lag. The result can include on-demand views.
-pub fn may_lag(program: &Program, strata: &Strata) -> BTreeSet<RelId> {
+pub(crate) fn may_lag(program: &Program, strata: &Strata) -> BTreeSet<RelId> {
     let rules = rules_by_view(program);
     let rules_of = |view: &RelId| rules.get(view).into_iter().flatten();
     let (mut lagging, mut prompt) = (BTreeSet::new(), observed_relations(program));
@@ -60,7 +60,7 @@ pub fn late_views(program: &Program) -> Late {
 }
 
 /// The sorted base tables of the lagging views that a body reads.
-pub fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId> {
+pub(crate) fn must_be_seen(program: &Program, late: &Late, body: &[Term]) -> Vec<RelId> {
     if late.is_empty() {
         return Vec::new();
     }

@@ -78,7 +78,7 @@ pub(super) fn bind(var: VarId, bound: &mut BTreeSet<VarId>) -> Col {
 }
 
 /// Columns of an atom whose value is known.
-pub fn bound_columns(atom: &Atom, bound: &BTreeSet<VarId>) -> BTreeSet<usize> {
+pub(crate) fn bound_columns(atom: &Atom, bound: &BTreeSet<VarId>) -> BTreeSet<usize> {
     atom.args
         .iter()
         .enumerate()

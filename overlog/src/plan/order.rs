@@ -6,13 +6,13 @@ use crate::plan::operands::{Operand, Range, bound_columns, operand};
 use crate::visit::{atom_vars, can_run, is_ready};
 use std::collections::BTreeSet;
 
-pub use crate::ir::expr_vars;
+pub(crate) use crate::ir::expr_vars;
 
 /// The cost of a loop over a list.
 const UNNEST: u32 = 40;
 
 /// A body's positive event atoms and their positions. `sys_tick` is not an event.
-pub fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &'a Atom)> {
+pub(crate) fn positive_events<'a>(program: &Program, body: &'a [Term]) -> Vec<(usize, &'a Atom)> {
     body.iter()
         .enumerate()
         .filter_map(|(i, t)| match t {
@@ -31,7 +31,7 @@ pub(super) fn other_terms(body: &[Term], at: usize) -> Vec<&Term> {
 }
 
 /// Orders terms greedily by cost. Fails if a term's inputs can never be bound.
-pub fn order_terms<'a>(
+pub(crate) fn order_terms<'a>(
     program: &Program,
     indexes: &Indexes,
     terms: &[&'a Term],
@@ -197,7 +197,7 @@ fn atom_cost(program: &Program, indexes: &Indexes, atom: &Atom, bound: &BTreeSet
 }
 
 /// An unbound column of the atom that is compared with a bound value.
-pub fn ranged_column(atom: &Atom, bound: &BTreeSet<VarId>, all: &[&Term]) -> Option<usize> {
+pub(crate) fn ranged_column(atom: &Atom, bound: &BTreeSet<VarId>, all: &[&Term]) -> Option<usize> {
     atom.args.iter().position(|a| {
         let range = range_of(a, bound, all);
         range.low.is_some() || range.high.is_some()
@@ -205,7 +205,7 @@ pub fn ranged_column(atom: &Atom, bound: &BTreeSet<VarId>, all: &[&Term]) -> Opt
 }
 
 /// The range that comparisons of the body put on an argument that is not bound yet.
-pub fn range_of(arg: &Arg, bound: &BTreeSet<VarId>, all: &[&Term]) -> Range {
+pub(crate) fn range_of(arg: &Arg, bound: &BTreeSet<VarId>, all: &[&Term]) -> Range {
     let mut range = Range::default();
     let Arg::Var(var) = arg else { return range };
     if bound.contains(var) {

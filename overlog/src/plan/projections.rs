@@ -17,7 +17,7 @@ pub(crate) struct Projection {
 }
 
 impl Projection {
-    pub fn apply(&self, mut row: &[u8]) -> Row {
+    pub(crate) fn apply(&self, mut row: &[u8]) -> Row {
         let (mut out, mut next) = (Vec::with_capacity(32), 0);
         for column in &self.columns {
             (next..*column).for_each(|_| row = packed::split_first(row).1);

@@ -53,11 +53,11 @@ pub(crate) enum Derives {
 impl Region {
     /// An event's position in [`Region::events`].
     #[inline]
-    pub fn position(&self, event: RelId) -> Option<usize> {
+    pub(crate) fn position(&self, event: RelId) -> Option<usize> {
         self.events.binary_search(&event).ok()
     }
 
-    pub fn rule_count(&self) -> usize {
+    pub(crate) fn rule_count(&self) -> usize {
         self.stages.iter().map(|stage| stage.plans.len()).sum()
     }
 }
@@ -68,15 +68,15 @@ pub(crate) struct RegionSet(u16);
 
 impl RegionSet {
     /// Those that run after a region.
-    pub fn after(self, region: usize) -> RegionSet {
+    pub(crate) fn after(self, region: usize) -> RegionSet {
         RegionSet(self.0 & (u16::MAX << (region + 1)))
     }
 
-    pub fn add(&mut self, more: RegionSet) {
+    pub(crate) fn add(&mut self, more: RegionSet) {
         self.0 |= more.0;
     }
 
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         self.0 == 0
     }
 }
@@ -102,7 +102,7 @@ pub(crate) struct Regions {
 }
 
 impl Regions {
-    pub fn new(program: &Program, schedule: &Schedule) -> Regions {
+    pub(crate) fn new(program: &Program, schedule: &Schedule) -> Regions {
         let (stages, replicated) = (stages(program, schedule), graph::replicated(program));
         let external = external_events(program);
         // A slot's later ticks run the same rules as its first, so their inputs count as one.
@@ -154,7 +154,7 @@ impl Regions {
     }
 
     #[inline]
-    pub fn readers(&self, event: RelId) -> RegionSet {
+    pub(crate) fn readers(&self, event: RelId) -> RegionSet {
         self.readers
             .get(event.0 as usize)
             .copied()

@@ -43,7 +43,7 @@ pub(crate) struct Rollup<'a> {
 
 impl<'a> Rollup<'a> {
     /// The rollup that defines a view, if it is one.
-    pub fn of(program: &'a Program, view: RelId) -> Option<Rollup<'a>> {
+    pub(crate) fn of(program: &'a Program, view: RelId) -> Option<Rollup<'a>> {
         let [rule] = definition(program, view)?[..] else {
             return None;
         };

@@ -16,8 +16,6 @@ pub struct Schedule {
     pub plans: Vec<EventRule>,
     pub triggers: Triggers,
     pub strata: Strata,
-    /// For each component: its plans.
-    pub of_component: Vec<Vec<usize>>,
     /// Columns of the events' hash indexes.
     pub event_indexes: BTreeMap<RelId, Vec<Vec<usize>>>,
     /// The event columns whose distinct values are tracked for guards.
@@ -76,7 +74,6 @@ impl Schedule {
             triggers: Triggers::new(&plans, &strata, &of_component),
             plans,
             strata,
-            of_component,
             event_indexes,
             noted,
             edges: edges(program, &read),
@@ -106,11 +103,6 @@ impl Schedule {
             .components
             .get(component)
             .map_or(&[], Vec::as_slice)
-    }
-
-    /// The plans that derive the events of a stratum.
-    pub fn plans_of(&self, component: usize) -> &[usize] {
-        self.of_component.get(component).map_or(&[], Vec::as_slice)
     }
 }
 

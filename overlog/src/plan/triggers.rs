@@ -13,7 +13,6 @@ pub struct Task {
     pub kind: TaskKind,
     /// Some of the tables that must have rows.
     pub tables: [Option<RelId>; TABLES],
-    events: Vec<RelId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,17 +48,9 @@ impl Triggers {
             by_stratum.flat_map(|(c, plans)| plans.iter().map(move |at| (*at, kind(c))));
         let effects = (0..plans.len()).filter(|at| !emitting.contains(at));
         let task = |(plan, kind): (usize, TaskKind)| {
-            let EventRule { tables, events, .. } = plans.get(plan)?;
-            let (tables, events) = (
-                std::array::from_fn(|at| tables.get(at).copied()),
-                events.clone(),
-            );
-            Some(Task {
-                plan,
-                kind,
-                tables,
-                events,
-            })
+            let needed = &plans.get(plan)?.tables;
+            let tables = std::array::from_fn(|at| needed.get(at).copied());
+            Some(Task { plan, kind, tables })
         };
         let all = by_stratum.chain(effects.map(|at| (at, TaskKind::Effect)));
         Triggers {

@@ -41,7 +41,7 @@ impl Env for Body<'_> {
 }
 
 impl<'a> Body<'a> {
-    pub fn new(rule: &'a Rule, terms: &[Term]) -> Body<'a> {
+    pub(crate) fn new(rule: &'a Rule, terms: &[Term]) -> Body<'a> {
         let (mut terms, mut values) = (terms.to_vec(), vec![None; rule.vars.len()]);
         let mut fresh = || {
             values.push(None);
@@ -68,7 +68,7 @@ impl<'a> Body<'a> {
     }
 
     /// The body of an aggregate, which shares the variables `outer` with this one.
-    pub fn nested(&self, terms: &[Term], outer: &[VarId]) -> Body<'a> {
+    pub(crate) fn nested(&self, terms: &[Term], outer: &[VarId]) -> Body<'a> {
         let mut inner = Body::new(self.rule, terms);
         for var in outer {
             if let Some(value) = self.get(*var) {
@@ -79,7 +79,7 @@ impl<'a> Body<'a> {
     }
 
     /// The same bindings with only these terms.
-    pub fn only(&self, terms: &[Term]) -> Body<'a> {
+    pub(crate) fn only(&self, terms: &[Term]) -> Body<'a> {
         Body {
             terms: terms.into(),
             constraints: Vec::new(),
@@ -87,18 +87,18 @@ impl<'a> Body<'a> {
         }
     }
 
-    pub fn has_values_of(&self, other: &Body<'_>) -> bool {
+    pub(crate) fn has_values_of(&self, other: &Body<'_>) -> bool {
         self.values == other.values
     }
 
     /// Returns false if the variable has another value.
-    pub fn bind(&mut self, var: VarId, value: &Value) -> bool {
+    pub(crate) fn bind(&mut self, var: VarId, value: &Value) -> bool {
         let slot = self.values.get_mut(var.0 as usize);
         slot.is_some_and(|slot| slot.get_or_insert_with(|| value.clone()) == value)
     }
 
     /// Requires an expression to have a value. Returns false if it evidently cannot.
-    pub fn require(&mut self, expr: &Expr, value: &Value) -> bool {
+    pub(crate) fn require(&mut self, expr: &Expr, value: &Value) -> bool {
         match (expr, value) {
             (Expr::Var(var), _) => self.bind(*var, value),
             (Expr::Const(constant), _) => constant.value() == value,
@@ -114,7 +114,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    pub fn goal(&self, atom: &Atom) -> Goal {
+    pub(crate) fn goal(&self, atom: &Atom) -> Goal {
         let columns = atom.args.iter().map(|arg| match arg {
             Arg::Var(var) => self.get(*var),
             Arg::Const(value) => Some(value.clone()),
@@ -127,12 +127,12 @@ impl<'a> Body<'a> {
     }
 
     /// The rows that the positive atoms match.
-    pub fn premises(&self) -> impl Iterator<Item = Goal> {
+    pub(crate) fn premises(&self) -> impl Iterator<Item = Goal> {
         atoms(&self.terms).map(|atom| self.goal(atom))
     }
 
     /// A query with constants in place of the bound variables, so that the planner can use them for lookups.
-    pub fn query(&self, head: &[HeadArg]) -> Rule {
+    pub(crate) fn query(&self, head: &[HeadArg]) -> Rule {
         let mut vars = self.rule.vars.clone();
         let wildcard = Var {
             name: "_".to_owned(),

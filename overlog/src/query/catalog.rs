@@ -64,7 +64,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub fn new(
+    pub(crate) fn new(
         program: &Arc<Program>,
         paths: Option<RelId>,
         incremental: bool,
@@ -122,7 +122,7 @@ impl Catalog {
         Ok(())
     }
 
-    pub fn name(&self, rel: RelId) -> String {
+    pub(crate) fn name(&self, rel: RelId) -> String {
         match self.program.relations.get(rel.0 as usize) {
             Some(relation) => relation.name.clone(),
             None => "subquery".to_owned(),
@@ -130,13 +130,13 @@ impl Catalog {
     }
 
     /// A term that fails unless a value has a type. `None` for `any`.
-    pub fn type_test(&self, ty: Type, value: Expr) -> Option<Term> {
+    pub(crate) fn type_test(&self, ty: Type, value: Expr) -> Option<Term> {
         let at = self.program.functions.len() + TYPES.iter().position(|t| *t == ty)?;
         Some(Term::Test(Expr::Call(FnId(at as u32), vec![value])))
     }
 
     /// Rewrites a rule for planning. If `strict`, its own failing expressions fail the query.
-    pub fn clause(&self, rule: &Rule, strict: bool) -> Rc<Clause> {
+    pub(crate) fn clause(&self, rule: &Rule, strict: bool) -> Rc<Clause> {
         Rc::new(self.rewrite(Clause {
             head: rule.head.args.clone(),
             body: rule.body.clone(),
@@ -148,7 +148,7 @@ impl Catalog {
     }
 
     /// The definition of a relation, unless it is stored, an event or the view of paths.
-    pub fn view(&self, rel: RelId) -> Option<Rc<View>> {
+    pub(crate) fn view(&self, rel: RelId) -> Option<Rc<View>> {
         if let Some(view) = self.views.borrow().get(&rel) {
             return Some(Rc::clone(view));
         }
@@ -183,7 +183,7 @@ impl Catalog {
         Some(view)
     }
 
-    pub fn is_recursive(&self, rel: RelId) -> bool {
+    pub(crate) fn is_recursive(&self, rel: RelId) -> bool {
         self.strata
             .of
             .get(&rel)
@@ -191,7 +191,7 @@ impl Catalog {
     }
 
     /// Defines an internal view by a rewritten clause.
-    pub fn define(&self, clause: Rc<Clause>, marks_failure: bool) -> RelId {
+    pub(crate) fn define(&self, clause: Rc<Clause>, marks_failure: bool) -> RelId {
         let rel = RelId(self.next_id.replace(self.next_id.get() + 1));
         let view = View {
             name: self.name(rel),
@@ -206,7 +206,7 @@ impl Catalog {
 
     /// Columns that identify a row. The declared keys of a view are only an invariant, so they are not relied on
     /// without a hint.
-    pub fn key(&self, rel: RelId, columns: usize) -> Vec<usize> {
+    pub(crate) fn key(&self, rel: RelId, columns: usize) -> Vec<usize> {
         if self.paths == Some(rel) {
             return vec![0];
         }
@@ -229,7 +229,7 @@ impl Catalog {
     }
 
     /// The clause of a view that consists of one non-recursive rule and nothing else.
-    pub fn only_clause(&self, rel: RelId) -> Option<Rc<Clause>> {
+    pub(crate) fn only_clause(&self, rel: RelId) -> Option<Rc<Clause>> {
         let view = (!self.is_recursive(rel)).then(|| self.view(rel))??;
         match view.clauses.as_slice() {
             [only] if view.facts.is_empty() && view.merges.is_empty() => Some(Rc::clone(only)),
@@ -238,7 +238,7 @@ impl Catalog {
     }
 
     /// Whether a body has at most one binding for any values of the `known` variables.
-    pub fn determines(&self, body: &[Term], mut known: Vars) -> bool {
+    pub(crate) fn determines(&self, body: &[Term], mut known: Vars) -> bool {
         let mut left: Vec<&Term> = body.iter().collect();
         loop {
             let before = left.len();
@@ -267,7 +267,7 @@ impl Catalog {
     }
 
     /// Whether each binding of a clause's body gives a different row.
-    pub fn is_distinct(&self, clause: &Clause) -> bool {
+    pub(crate) fn is_distinct(&self, clause: &Clause) -> bool {
         !clause.is_grouped() && self.determines(&clause.body, exposed(clause.plain()))
     }
 }

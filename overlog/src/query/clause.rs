@@ -25,7 +25,7 @@ pub(super) struct Clause {
 
 impl Clause {
     /// The clause that copies a relation.
-    pub fn copy_of(rel: RelId, columns: usize) -> Clause {
+    pub(crate) fn copy_of(rel: RelId, columns: usize) -> Clause {
         let vars = || (0..).map(VarId).take(columns);
         Clause {
             head: vars().map(|v| HeadArg::Expr(Expr::Var(v))).collect(),
@@ -38,29 +38,29 @@ impl Clause {
     }
 
     /// The head's columns that are not aggregates.
-    pub fn plain(&self) -> impl Iterator<Item = &Expr> {
+    pub(crate) fn plain(&self) -> impl Iterator<Item = &Expr> {
         self.head.iter().filter_map(|arg| match arg {
             HeadArg::Expr(e) => Some(e),
             _ => None,
         })
     }
 
-    pub fn aggregates(&self) -> impl Iterator<Item = &Aggregate> {
+    pub(crate) fn aggregates(&self) -> impl Iterator<Item = &Aggregate> {
         aggregates(&self.head)
     }
 
     /// The plain columns, followed by the arguments of all aggregates.
-    pub fn outputs(&self) -> impl Iterator<Item = &Expr> {
+    pub(crate) fn outputs(&self) -> impl Iterator<Item = &Expr> {
         self.plain()
             .chain(self.aggregates().flat_map(|agg| &agg.args))
     }
 
-    pub fn is_grouped(&self) -> bool {
+    pub(crate) fn is_grouped(&self) -> bool {
         self.aggregates().next().is_some()
     }
 
     /// The variable in a column of the head, if the column is just that.
-    pub fn head_var(&self, column: usize) -> Option<VarId> {
+    pub(crate) fn head_var(&self, column: usize) -> Option<VarId> {
         match self.head.get(column)? {
             HeadArg::Expr(Expr::Var(v)) => Some(*v),
             _ => None,
@@ -68,7 +68,7 @@ impl Clause {
     }
 
     /// Visits every occurrence of a variable.
-    pub fn visit_vars(&mut self, visit: &mut dyn FnMut(&mut VarId)) {
+    pub(crate) fn visit_vars(&mut self, visit: &mut dyn FnMut(&mut VarId)) {
         visit_head(&mut self.head, visit);
         visit_terms(&mut self.body, visit);
     }

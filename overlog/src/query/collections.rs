@@ -25,7 +25,7 @@ impl<V> Map<V> {
     /// Bytes of an entry besides its key. B-tree nodes are at least half full.
     const OVERHEAD: usize = 8 + 2 * size_of::<(Key, V)>();
 
-    pub fn new(meter: &Rc<Meter>) -> Map<V> {
+    pub(crate) fn new(meter: &Rc<Meter>) -> Map<V> {
         Map {
             entries: BTreeMap::new(),
             memory: Reservation::new(meter),
@@ -33,7 +33,7 @@ impl<V> Map<V> {
     }
 
     /// Changes the value of a key, which starts as `new()`. The entry stays if `change` returns true.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         key: &[u8],
         new: impl FnOnce() -> V,
@@ -58,23 +58,23 @@ impl<V> Map<V> {
     }
 
     /// Adds an entry unless the key is present. Returns whether it was added.
-    pub fn insert(&mut self, key: &[u8], value: V) -> bool {
+    pub(crate) fn insert(&mut self, key: &[u8], value: V) -> bool {
         let before = self.len();
         self.update(key, || value, |_| true);
         self.len() > before
     }
 
-    pub fn remove(&mut self, key: &[u8]) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         let entry = self.entries.remove_entry(key);
         self.released(entry).map(|(_, value)| value)
     }
 
-    pub fn pop_first(&mut self) -> Option<(Key, V)> {
+    pub(crate) fn pop_first(&mut self) -> Option<(Key, V)> {
         let entry = self.entries.pop_first();
         self.released(entry)
     }
 
-    pub fn pop_last(&mut self) -> Option<(Key, V)> {
+    pub(crate) fn pop_last(&mut self) -> Option<(Key, V)> {
         let entry = self.entries.pop_last();
         self.released(entry)
     }
@@ -86,7 +86,7 @@ impl<V> Map<V> {
 
 impl Map<i64> {
     /// Adds to the multiplicity of a row. Rows with multiplicity zero are not stored.
-    pub fn add(&mut self, row: &[u8], diff: i64) {
+    pub(crate) fn add(&mut self, row: &[u8], diff: i64) {
         self.update(
             row,
             || 0,
@@ -123,18 +123,18 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub fn new(meter: &Rc<Meter>) -> Log {
+    pub(crate) fn new(meter: &Rc<Meter>) -> Log {
         Log {
             chunks: Vec::new(),
             memory: Reservation::new(meter),
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    pub fn push(&mut self, row: &[u8], diff: i64) {
+    pub(crate) fn push(&mut self, row: &[u8], diff: i64) {
         if self
             .chunks
             .last()
@@ -150,12 +150,12 @@ impl Log {
         self.memory.grow(row.len() + 8);
     }
 
-    pub fn take(&mut self) -> Log {
+    pub(crate) fn take(&mut self) -> Log {
         let empty = Log::new(&self.memory.meter);
         std::mem::replace(self, empty)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], i64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], i64)> {
         self.chunks.iter().flat_map(|chunk| {
             let mut rest = chunk.as_slice();
             std::iter::from_fn(move || {
@@ -177,7 +177,7 @@ pub(super) struct Least {
 }
 
 impl Least {
-    pub fn new(meter: &Rc<Meter>) -> Least {
+    pub(crate) fn new(meter: &Rc<Meter>) -> Least {
         Least {
             keys: Map::new(meter),
             bound: None,
@@ -185,7 +185,7 @@ impl Least {
     }
 
     #[inline]
-    pub fn add(&mut self, key: &[u8], diff: i64, capacity: usize) {
+    pub(crate) fn add(&mut self, key: &[u8], diff: i64, capacity: usize) {
         if self.bound.as_deref().is_some_and(|bound| key > bound) {
             return;
         }
@@ -197,12 +197,12 @@ impl Least {
     }
 
     /// Records that keys beyond the present ones are unknown.
-    pub fn truncate(&mut self) {
+    pub(crate) fn truncate(&mut self) {
         self.bound = self.keys.keys().next_back().cloned();
     }
 
     /// Whether the `count` least keys are known.
-    pub fn covers(&self, count: usize) -> bool {
+    pub(crate) fn covers(&self, count: usize) -> bool {
         self.bound.is_none() || self.keys.len() >= count
     }
 }

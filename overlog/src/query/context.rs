@@ -84,7 +84,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(
+    pub(crate) fn new(
         program: &Arc<Program>,
         indexes: &Indexes,
         snapshots: Snapshots,
@@ -124,21 +124,21 @@ impl Context {
         })
     }
 
-    pub fn functions(&self) -> &[Function] {
+    pub(crate) fn functions(&self) -> &[Function] {
         &self.catalog.functions
     }
 
-    pub fn existing(&self, rel: RelId) -> Option<Rc<Table>> {
+    pub(crate) fn existing(&self, rel: RelId) -> Option<Rc<Table>> {
         self.tables.borrow().get(&rel).cloned()
     }
 
     /// Whether a failure in a term of a clause fails the query.
-    pub fn is_strict(&self, clause: &Clause, term: usize) -> bool {
+    pub(crate) fn is_strict(&self, clause: &Clause, term: usize) -> bool {
         self.strict.get() && clause.strict.is_some_and(|terms| term < terms)
     }
 
     /// Turns a failure in the head of a clause into a missing row and a warning, unless the clause is strict.
-    pub fn tolerate<T: Default>(
+    pub(crate) fn tolerate<T: Default>(
         &self,
         clause: &Clause,
         outcome: Result<T, String>,
@@ -154,7 +154,7 @@ impl Context {
 
     /// Writes the row of a binding, or its contribution to a group. Returns false if the binding is dropped.
     #[inline]
-    pub fn head(
+    pub(crate) fn head(
         &self,
         clause: &Clause,
         slots: &impl Slots,
@@ -173,7 +173,7 @@ impl Context {
     }
 
     /// Adds a row to the output. A full page ends the slice.
-    pub fn emit(&self, row: &[u8], added: bool) {
+    pub(crate) fn emit(&self, row: &[u8], added: bool) {
         let (page, bytes) = &mut *self.page.borrow_mut();
         let rows = if added {
             &mut page.added
@@ -189,7 +189,7 @@ impl Context {
     }
 
     /// Drops the plans if a table has grown or shrunk enough to make other plans better.
-    pub fn refresh_plans(&self) {
+    pub(crate) fn refresh_plans(&self) {
         let sizes: BTreeMap<_, _> = self
             .tables
             .borrow()

@@ -40,7 +40,7 @@ pub(super) type Members = BTreeMap<RelId, Member>;
 
 impl View {
     /// Whether a row has the types of the view's columns. Warns if not.
-    pub fn admits(&self, mut row: &[u8], warnings: &Warnings) -> bool {
+    pub(crate) fn admits(&self, mut row: &[u8], warnings: &Warnings) -> bool {
         self.types.iter().all(|ty| {
             let value;
             (value, row) = packed::split_first(row);
@@ -55,7 +55,7 @@ impl View {
 
 impl Member {
     /// Adds a derivation. For a recursive view, returns the row if it is new.
-    pub fn insert(&mut self, row: &[u8]) -> Option<Row> {
+    pub(crate) fn insert(&mut self, row: &[u8]) -> Option<Row> {
         if !self.view.admits(row, &self.warnings) {
             return None;
         }

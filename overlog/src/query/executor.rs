@@ -27,7 +27,7 @@ pub(crate) struct Executor<'a> {
 }
 
 impl Executor<'_> {
-    pub fn select(
+    pub(crate) fn select(
         &self,
         query: &Prepared,
         selection: &Selection,
@@ -52,7 +52,7 @@ impl Executor<'_> {
         }))
     }
 
-    pub fn follow(
+    pub(crate) fn follow(
         &mut self,
         query: &Prepared,
         initial: bool,
@@ -80,7 +80,11 @@ impl Executor<'_> {
         )
     }
 
-    pub fn follow_relations(&mut self, query: &Prepared, limits: Limits) -> Result<Stream, String> {
+    pub(crate) fn follow_relations(
+        &mut self,
+        query: &Prepared,
+        limits: Limits,
+    ) -> Result<Stream, String> {
         let sources = require_stored(query, self.sources(query))?;
         let context = self.context(query, &sources, limits, true)?;
         let rels = Vec::from_iter(atoms(&query.rule.body).map(|atom| atom.rel));
@@ -99,7 +103,11 @@ impl Executor<'_> {
         feed
     }
 
-    pub fn explain(&self, query: &Prepared, selection: &Selection) -> Result<Vec<String>, String> {
+    pub(crate) fn explain(
+        &self,
+        query: &Prepared,
+        selection: &Selection,
+    ) -> Result<Vec<String>, String> {
         let query = &*equalities::of_query(query);
         let context = self.context(
             query,
@@ -114,7 +122,7 @@ impl Executor<'_> {
         }))
     }
 
-    pub fn task<F: Future<Output = Result<Vec<Row>, String>> + 'static>(
+    pub(crate) fn task<F: Future<Output = Result<Vec<Row>, String>> + 'static>(
         &self,
         query: &Prepared,
         limits: Limits,
@@ -137,7 +145,7 @@ impl Executor<'_> {
         }))
     }
 
-    pub fn advance(&self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
+    pub(crate) fn advance(&self, stream: &mut Stream, steps: u64) -> Result<Page, String> {
         if let Some(feed) = stream.feed.as_ref().filter(|feed| feed.waiting.get()) {
             if feed.is_behind() {
                 feed.capture(self.state, self.runs);
@@ -196,7 +204,7 @@ impl Executor<'_> {
 }
 
 /// Fails if a source exists only during a tick.
-pub(super) fn require_stored(query: &Prepared, sources: Sources) -> Result<Sources, String> {
+fn require_stored(query: &Prepared, sources: Sources) -> Result<Sources, String> {
     match sources.events.first().or(sources.tick.as_ref()) {
         Some(rel) => Err(format!(
             "{} is an event and has no stored rows; watch the query to see events as they occur",

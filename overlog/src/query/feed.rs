@@ -74,12 +74,12 @@ impl Feed {
         })
     }
 
-    pub fn has_moments(&self) -> bool {
+    pub(crate) fn has_moments(&self) -> bool {
         !self.moments.borrow().is_empty()
     }
 
     /// Whether enough has changed for a moment between runs.
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.backlog.get()
             > if self.sources.events.is_empty() {
                 0
@@ -89,7 +89,7 @@ impl Feed {
     }
 
     /// Queues the present state.
-    pub fn capture(&self, state: &State, run: u64) {
+    pub(crate) fn capture(&self, state: &State, run: u64) {
         let snapshots = self.sources.snapshots(state);
         let take = |logs: &RefCell<BTreeMap<RelId, Log>>| {
             logs.borrow_mut()

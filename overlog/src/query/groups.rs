@@ -83,7 +83,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    pub fn new(clause: &Rc<Clause>, meter: &Rc<Meter>, retractable: bool) -> Groups {
+    pub(crate) fn new(clause: &Rc<Clause>, meter: &Rc<Meter>, retractable: bool) -> Groups {
         let key_columns = clause.plain().count();
         let spare = match (retractable, key_columns) {
             (false, _) => 0,
@@ -169,19 +169,23 @@ impl Groups {
         group
     }
 
-    pub fn key_of<'c>(&self, contribution: &'c [u8]) -> &'c [u8] {
+    pub(crate) fn key_of<'c>(&self, contribution: &'c [u8]) -> &'c [u8] {
         contribution
             .split_at(end_of(contribution, self.key_columns))
             .0
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.all.keys()
     }
 
     /// Adds the contribution of a binding. An error leaves the groups unchanged.
     #[inline]
-    pub fn add_binding(&mut self, context: &Context, slots: &impl Slots) -> Result<(), String> {
+    pub(crate) fn add_binding(
+        &mut self,
+        context: &Context,
+        slots: &impl Slots,
+    ) -> Result<(), String> {
         if let Some(totals) = &self.totals
             && let Some(key) =
                 ShortKey::new(self.argument_slot.map_or(&[][..], |at| slots.slot(at)))
@@ -232,7 +236,7 @@ impl Groups {
         Ok(())
     }
 
-    pub fn add(&mut self, contribution: &[u8], diff: i64) {
+    pub(crate) fn add(&mut self, contribution: &[u8], diff: i64) {
         let (key, mut rest) = contribution.split_at(end_of(contribution, self.key_columns));
         self.accumulate(key, diff, |column| {
             let args;
@@ -278,7 +282,7 @@ impl Groups {
     }
 
     /// If an ungrouped ranking has enough values, accepts that the worse ones are not read, and returns true.
-    pub fn close_ranking(&mut self, with_runners_up: bool) -> bool {
+    pub(crate) fn close_ranking(&mut self, with_runners_up: bool) -> bool {
         let (Some(group), [column]) = (self.all.values().next(), self.columns.as_slice()) else {
             return false;
         };
@@ -302,7 +306,7 @@ impl Groups {
     }
 
     /// Whether retractions have left a group enough values for its result.
-    pub fn is_known(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_known(&self, key: &[u8]) -> bool {
         self.all.get(key).is_none_or(|group| {
             group
                 .borrow()
@@ -315,7 +319,7 @@ impl Groups {
 
     /// The row of a group. An empty group has none unless `even_empty`. With `marks_failure`, an aggregate that fails
     /// has the value `false`.
-    pub fn row(
+    pub(crate) fn row(
         &self,
         key: &[u8],
         even_empty: bool,

@@ -19,7 +19,7 @@ pub(super) struct Component {
 }
 
 impl Component {
-    pub fn new(members: Members) -> Component {
+    pub(crate) fn new(members: Members) -> Component {
         let clauses = || members.values().flat_map(|member| &member.view.clauses);
         let reads: BTreeSet<_> = clauses()
             .flat_map(|clause| relations(&clause.body))
@@ -37,12 +37,16 @@ impl Component {
         }
     }
 
-    pub fn reads(&self, rel: RelId) -> bool {
+    pub(crate) fn reads(&self, rel: RelId) -> bool {
         self.reads.contains(&rel)
     }
 
     /// Applies the changes of the relations that the views read, and adds the views' own changes.
-    pub async fn update(&mut self, context: &Context, changes: &mut Changes) -> Result<(), String> {
+    pub(crate) async fn update(
+        &mut self,
+        context: &Context,
+        changes: &mut Changes,
+    ) -> Result<(), String> {
         if !changes.keys().any(|rel| self.reads(*rel)) {
             return Ok(());
         }

@@ -42,7 +42,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub fn new(limits: Limits, garbage: &Garbage) -> Rc<Meter> {
+    pub(crate) fn new(limits: Limits, garbage: &Garbage) -> Rc<Meter> {
         Rc::new(Meter {
             limits: Cell::new(limits),
             steps: Cell::new(0),
@@ -54,42 +54,42 @@ impl Meter {
         })
     }
 
-    pub fn steps(&self) -> u64 {
+    pub(crate) fn steps(&self) -> u64 {
         self.steps.get()
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    pub fn begin_slice(&self, steps: u64) {
+    pub(crate) fn begin_slice(&self, steps: u64) {
         let last = self.start.get().saturating_add(self.limits.get().steps);
         let until = self.steps().saturating_add(steps).min(last);
         self.until.set(until.saturating_add(1));
     }
 
-    pub fn end_slice(&self) {
+    pub(crate) fn end_slice(&self) {
         self.until.set(0);
     }
 
     /// Starts the step budget anew.
-    pub fn begin_update(&self) {
+    pub(crate) fn begin_update(&self) {
         self.start.set(self.steps());
     }
 
     #[inline]
-    pub fn charge(&self, steps: usize) {
+    pub(crate) fn charge(&self, steps: usize) {
         self.steps.set(self.steps().saturating_add(steps as u64));
     }
 
     #[inline]
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.steps() >= self.until.get()
     }
 
     /// Charges steps, and yields if the slice is used up.
     #[inline]
-    pub fn tick(&self, steps: usize) -> impl Future<Output = ()> {
+    pub(crate) fn tick(&self, steps: usize) -> impl Future<Output = ()> {
         self.charge(steps);
         poll_fn(|_| match self.is_due() {
             true => Poll::Pending,
@@ -97,7 +97,7 @@ impl Meter {
         })
     }
 
-    pub fn grow(&self, bytes: usize) {
+    pub(crate) fn grow(&self, bytes: usize) {
         self.bytes.set(self.bytes() + bytes);
         if self.bytes() > self.limits.get().bytes {
             self.overflowed.set(true);
@@ -105,23 +105,23 @@ impl Meter {
         }
     }
 
-    pub fn shrink(&self, bytes: usize) {
+    pub(crate) fn shrink(&self, bytes: usize) {
         self.bytes.set(self.bytes().saturating_sub(bytes));
     }
 
-    pub fn has_overflowed(&self) -> bool {
+    pub(crate) fn has_overflowed(&self) -> bool {
         self.overflowed.get()
     }
 
     /// Leaves a collection's entries to be freed in slices.
-    pub fn discard(&self, entries: impl Iterator + 'static) {
+    pub(crate) fn discard(&self, entries: impl Iterator + 'static) {
         if let Some(garbage) = self.garbage.upgrade() {
             garbage.borrow_mut().push(Box::new(entries.map(drop)));
         }
     }
 
     /// Fails if a limit has been exceeded.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         let Limits { steps, bytes } = self.limits.get();
         if self.has_overflowed() {
             return Err(format!(
@@ -146,19 +146,19 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    pub fn new(meter: &Rc<Meter>) -> Reservation {
+    pub(crate) fn new(meter: &Rc<Meter>) -> Reservation {
         Reservation {
             meter: Rc::clone(meter),
             bytes: 0,
         }
     }
 
-    pub fn grow(&mut self, bytes: usize) {
+    pub(crate) fn grow(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.meter.grow(bytes);
     }
 
-    pub fn shrink(&mut self, bytes: usize) {
+    pub(crate) fn shrink(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.meter.shrink(bytes);
     }

@@ -43,7 +43,7 @@ pub(super) struct Paths {
 
 impl Paths {
     /// Returns `None` if the tables lack the arrangements that are needed.
-    pub fn new(
+    pub(crate) fn new(
         tree: &Tree,
         entries: Rc<Table>,
         branches: Rc<Table>,
@@ -90,7 +90,7 @@ impl Paths {
     }
 
     /// The rows of the view that changed with the entries.
-    pub async fn changes(self: &Rc<Self>) -> Option<Rc<Log>> {
+    pub(crate) async fn changes(self: &Rc<Self>) -> Option<Rc<Log>> {
         let log = self.entries.changes()?;
         let mut changed = Map::new(&self.meter);
         for (row, diff) in log.iter() {
@@ -244,7 +244,7 @@ pub(super) struct PathReader {
 }
 
 impl PathReader {
-    pub fn new(paths: &Rc<Paths>, version: Version) -> PathReader {
+    pub(crate) fn new(paths: &Rc<Paths>, version: Version) -> PathReader {
         PathReader {
             paths: Rc::clone(paths),
             version,
@@ -273,7 +273,7 @@ impl PathReader {
     }
 
     /// Reads the row with this packed path.
-    pub fn open_path(&mut self, path: &[u8]) {
+    pub(crate) fn open_path(&mut self, path: &[u8]) {
         self.reset();
         match text(path) {
             Some(b"/") => self.offer_root(),
@@ -299,7 +299,7 @@ impl PathReader {
     }
 
     /// Reads the rows of a node.
-    pub fn open_node(&mut self, node: &[u8]) {
+    pub(crate) fn open_node(&mut self, node: &[u8]) {
         self.reset();
         if node == self.paths.root.as_bytes() {
             return self.offer_root();
@@ -315,7 +315,7 @@ impl PathReader {
     }
 
     /// Reads the rows whose path starts with some text.
-    pub fn open_prefix(&mut self, prefix: &[u8]) {
+    pub(crate) fn open_prefix(&mut self, prefix: &[u8]) {
         self.reset();
         if b"/".starts_with(prefix) {
             self.offer_root();
@@ -366,7 +366,7 @@ impl PathReader {
         });
     }
 
-    pub fn advance(&mut self) -> Next {
+    pub(crate) fn advance(&mut self) -> Next {
         self.paths.meter.charge(1 + self.row.len() / 256);
         if std::mem::take(&mut self.ready) {
             Next::Row

@@ -23,7 +23,7 @@ pub(super) struct Route {
 
 impl Route {
     /// Whether the prefix has all columns.
-    pub fn is_whole_row(&self) -> bool {
+    pub(crate) fn is_whole_row(&self) -> bool {
         self.prefix.len() == self.order.len()
     }
 }

@@ -106,7 +106,7 @@ pub(super) struct Presorted {
 }
 
 impl Presorted {
-    pub fn new(plan: &Plan, key: &Expr, greatest: bool) -> Option<Presorted> {
+    pub(crate) fn new(plan: &Plan, key: &Expr, greatest: bool) -> Option<Presorted> {
         let slot = plan.ascending().filter(|slot| {
             !greatest && matches!(leading(key), Expr::Var(v) if v.0 as usize == *slot)
         })?;
@@ -117,7 +117,7 @@ impl Presorted {
     }
 
     /// Whether this binding and all later ones rank after all earlier ones.
-    pub fn is_boundary(&mut self, slots: &Values) -> bool {
+    pub(crate) fn is_boundary(&mut self, slots: &Values) -> bool {
         let changed = self.last != slots.slot(self.slot);
         slots.slot(self.slot).clone_into(&mut self.last);
         changed

@@ -85,7 +85,7 @@ pub(super) struct Runner {
 
 impl Runner {
     /// A runner on the new version.
-    pub fn new(plan: Rc<Plan>, scope: &Scope) -> Runner {
+    pub(crate) fn new(plan: Rc<Plan>, scope: &Scope) -> Runner {
         let mut slots = Values::default();
         slots.reset(plan.clause.names.len());
         Runner {
@@ -99,12 +99,12 @@ impl Runner {
     }
 
     /// Reads the old version in the terms from a position on.
-    pub fn old_from(self, split: usize) -> Runner {
+    pub(crate) fn old_from(self, split: usize) -> Runner {
         Runner { split, ..self }
     }
 
     /// Sets the given variables from a row. Returns false if the row does not match.
-    pub fn bind(&mut self, cols: &[Col], row: &[u8]) -> bool {
+    pub(crate) fn bind(&mut self, cols: &[Col], row: &[u8]) -> bool {
         self.slots.release(0);
         self.slots.bind_stored(cols, row, &[])
     }
@@ -117,11 +117,15 @@ impl Runner {
     }
 
     /// Passes all bindings to `sink`. Returns false if the sink stopped the run.
-    pub async fn run(&mut self, context: &Context, sink: &mut Sink<'_>) -> Result<bool, String> {
+    pub(crate) async fn run(
+        &mut self,
+        context: &Context,
+        sink: &mut Sink<'_>,
+    ) -> Result<bool, String> {
         self.run_into(context, Output::Sink(sink)).await
     }
 
-    pub async fn run_into(
+    pub(crate) async fn run_into(
         &mut self,
         context: &Context,
         mut output: Output<'_, '_>,
@@ -551,7 +555,11 @@ impl Frame {
 
 impl Groups {
     /// Adds the bindings of a run.
-    pub async fn load(&mut self, context: &Context, runner: &mut Runner) -> Result<(), String> {
+    pub(crate) async fn load(
+        &mut self,
+        context: &Context,
+        runner: &mut Runner,
+    ) -> Result<(), String> {
         let presorted = ranking(&self.clause)
             .and_then(|(key, _, greatest)| Presorted::new(&runner.plan, key, greatest));
         let Some(mut order) = presorted else {

@@ -106,7 +106,7 @@ pub(super) struct Consumed {
 
 impl Scan {
     /// The scan for step `at` of a plan, which reads `cols`.
-    pub fn new(context: &Context, plan: &Plan, at: usize, cols: &[Col]) -> Scan {
+    pub(crate) fn new(context: &Context, plan: &Plan, at: usize, cols: &[Col]) -> Scan {
         let following = plan.steps.iter().skip(at + 1);
         let mut used = Vars::new();
         let steps =
@@ -136,12 +136,12 @@ impl Scan {
     }
 
     /// Whether a view has been completed since, so that more steps may be fused.
-    pub fn is_outdated(&self, context: &Context) -> bool {
+    pub(crate) fn is_outdated(&self, context: &Context) -> bool {
         self.tables != context.tables.borrow().len()
     }
 
     /// Advances a reader to the next row that the runner must process. Returns [`Next::Skip`] at the end of a slice.
-    pub fn run(
+    pub(crate) fn run(
         &self,
         context: &Context,
         reader: &mut Reader,

@@ -10,7 +10,7 @@ pub(super) struct ShortKey(usize, u64, u64);
 
 impl ShortKey {
     #[inline]
-    pub fn new(key: &[u8]) -> Option<ShortKey> {
+    pub(crate) fn new(key: &[u8]) -> Option<ShortKey> {
         let (first, last) = if let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk())
         {
             (u64::from_le_bytes(*first), u64::from_le_bytes(*last))
@@ -51,12 +51,12 @@ impl<V> Default for ShortKeys<V> {
 
 impl<V> ShortKeys<V> {
     #[inline]
-    pub fn get(&self, key: ShortKey) -> Option<&V> {
+    pub(crate) fn get(&self, key: ShortKey) -> Option<&V> {
         let (known, value) = self.slots.get(key.slot())?.as_ref()?;
         (*known == key).then_some(value)
     }
 
-    pub fn insert(&mut self, key: ShortKey, value: V) {
+    pub(crate) fn insert(&mut self, key: ShortKey, value: V) {
         self.insertions += 1;
         if self.insertions == WARM_UP {
             self.slots.resize_with(SLOTS, || None);

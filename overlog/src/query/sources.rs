@@ -33,7 +33,7 @@ pub(super) struct Sources {
 
 impl Sources {
     /// The sources of some relations.
-    pub fn of(program: &Program, mut left: BTreeSet<RelId>, tree: Option<&Tree>) -> Sources {
+    pub(crate) fn of(program: &Program, mut left: BTreeSet<RelId>, tree: Option<&Tree>) -> Sources {
         let mut rules = rules_by_view(program);
         let mut sources = Sources::default();
         while let Some(rel) = left.pop_first() {
@@ -82,7 +82,7 @@ impl Sources {
     }
 
     /// The events that are not edges.
-    pub fn derived_events(&self) -> impl Iterator<Item = RelId> {
+    pub(crate) fn derived_events(&self) -> impl Iterator<Item = RelId> {
         self.events.iter().copied().filter(|rel| {
             self.edges
                 .iter()
@@ -91,12 +91,12 @@ impl Sources {
         })
     }
 
-    pub fn catch_up(&self, state: &State) {
+    pub(crate) fn catch_up(&self, state: &State) {
         state.catch_up_with(&self.behind);
     }
 
     /// Turns recent changes into batches where they are many. Snapshots share batches, but copy recent changes.
-    pub fn compact(&self, state: &State) {
+    pub(crate) fn compact(&self, state: &State) {
         let has_many = |rel: &RelId| {
             state
                 .indexes()
@@ -115,7 +115,7 @@ impl Sources {
         );
     }
 
-    pub fn snapshots(&self, state: &State) -> Snapshots {
+    pub(crate) fn snapshots(&self, state: &State) -> Snapshots {
         self.catch_up(state);
         let of = |rel: &RelId| {
             (
@@ -132,7 +132,7 @@ impl Sources {
     }
 
     /// Fails if a kept view among the sources has not converged.
-    pub fn check(&self, state: &State) -> Result<(), String> {
+    pub(crate) fn check(&self, state: &State) -> Result<(), String> {
         let flows = state.flows();
         self.watched
             .iter()

@@ -52,13 +52,13 @@ pub(super) struct Statistics {
 }
 
 impl Statistics {
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.fanouts.take();
         self.samples.take();
     }
 
     /// The mean number of rows that share their first `columns` values.
-    pub fn fanout(&self, arrangement: &Arrangement, columns: usize) -> f64 {
+    pub(crate) fn fanout(&self, arrangement: &Arrangement, columns: usize) -> f64 {
         let key = (
             arrangement.def.rel,
             arrangement
@@ -93,7 +93,7 @@ impl Statistics {
     }
 
     /// The share of rows that have `value` in a column, or that have an unknown value from the column.
-    pub fn selectivity(
+    pub(crate) fn selectivity(
         &self,
         rel: RelId,
         table: &Table,

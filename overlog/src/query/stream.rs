@@ -117,7 +117,7 @@ impl Database {
     ///
     /// # Errors
     /// The budget is exceeded.
-    pub async fn spend(&self, steps: u64) -> Result<(), String> {
+    pub(crate) async fn spend(&self, steps: u64) -> Result<(), String> {
         self.0.meter.tick(steps as usize).await;
         self.0.meter.check()
     }

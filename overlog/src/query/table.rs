@@ -72,7 +72,7 @@ pub(super) struct Arrangement {
 }
 
 impl Arrangement {
-    pub fn new(def: IndexDef, snapshot: Snapshot) -> Arrangement {
+    pub(crate) fn new(def: IndexDef, snapshot: Snapshot) -> Arrangement {
         Arrangement {
             def,
             old: RefCell::new(snapshot.clone()),
@@ -80,7 +80,7 @@ impl Arrangement {
         }
     }
 
-    pub fn at(&self, version: Version) -> std::cell::Ref<'_, Snapshot> {
+    pub(crate) fn at(&self, version: Version) -> std::cell::Ref<'_, Snapshot> {
         match version {
             Version::Old => self.old.borrow(),
             Version::New => self.new.borrow(),
@@ -89,7 +89,7 @@ impl Arrangement {
 
     /// Looks up the row whose identifying columns are `prefix`, and passes its other columns in two pieces.
     #[inline]
-    pub fn point<R>(
+    pub(crate) fn point<R>(
         &self,
         version: Version,
         prefix: &[u8],
@@ -139,7 +139,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub fn new(arrangements: Vec<Arrangement>, meter: &Rc<Meter>) -> Rc<Table> {
+    pub(crate) fn new(arrangements: Vec<Arrangement>, meter: &Rc<Meter>) -> Rc<Table> {
         Rc::new(Table {
             meter: Rc::clone(meter),
             arrangements,
@@ -151,12 +151,12 @@ impl Table {
         })
     }
 
-    pub fn derived(meter: &Rc<Meter>) -> Rc<Table> {
+    pub(crate) fn derived(meter: &Rc<Meter>) -> Rc<Table> {
         Table::new(Vec::new(), meter)
     }
 
     /// An upper bound of the number of rows.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self.arrangements.first() {
             Some(primary) => primary.at(Version::New).updates(),
             None => self.derived.rows.borrow().len(),
@@ -164,7 +164,7 @@ impl Table {
     }
 
     /// The number of derivations of a row.
-    pub fn count(&self, row: &[u8]) -> i64 {
+    pub(crate) fn count(&self, row: &[u8]) -> i64 {
         self.derived
             .rows
             .borrow()
@@ -174,7 +174,7 @@ impl Table {
 
     /// Whether a derived relation has a row.
     #[inline]
-    pub fn contains(&self, row: &[u8], version: Version) -> bool {
+    pub(crate) fn contains(&self, row: &[u8], version: Version) -> bool {
         let is_in_gap = (self.gap.borrow().as_ref()).is_some_and(|(start, end)| {
             start.as_slice() <= row && (end.is_empty() || row < end.as_slice())
         });
@@ -201,12 +201,12 @@ impl Table {
     }
 
     /// Adds or retracts derivations of a row.
-    pub fn add(&self, row: &[u8], diff: i64) {
+    pub(crate) fn add(&self, row: &[u8], diff: i64) {
         self.recount(row, |count| count + diff);
     }
 
     /// Sets the number of derivations of a row. Returns whether the row appeared or disappeared.
-    pub fn set(&self, row: &[u8], count: i64) -> bool {
+    pub(crate) fn set(&self, row: &[u8], count: i64) -> bool {
         self.recount(row, |_| count)
     }
 
@@ -241,7 +241,7 @@ impl Table {
     }
 
     /// The temporary index on some columns, which must include a key. It is empty until [`Table::build`].
-    pub fn temporary(&self, order: &[usize]) -> Rc<Index> {
+    pub(crate) fn temporary(&self, order: &[usize]) -> Rc<Index> {
         let mut all = self.temporary.borrow_mut();
         all.iter()
             .find(|i| i.order == order)
@@ -253,7 +253,7 @@ impl Table {
             })
     }
 
-    pub async fn build(&self, index: &Index) {
+    pub(crate) async fn build(&self, index: &Index) {
         let unchanged = self.changes().is_none() && self.pending.borrow().is_none();
         self.for_each(Version::New, &mut |row| {
             index.update(&project(row, &index.order), |entry| {
@@ -272,7 +272,7 @@ impl Table {
     }
 
     /// Visits all rows. `visit` may change the table.
-    pub async fn for_each(&self, version: Version, visit: &mut dyn FnMut(&[u8])) {
+    pub(crate) async fn for_each(&self, version: Version, visit: &mut dyn FnMut(&[u8])) {
         let mut reader = Reader::default();
         reader.open(self, 0, version);
         loop {
@@ -290,7 +290,7 @@ impl Table {
     }
 
     /// Replaces the new version of a stored relation.
-    pub async fn advance(&self, snapshots: Vec<Snapshot>, changes: Log) {
+    pub(crate) async fn advance(&self, snapshots: Vec<Snapshot>, changes: Log) {
         for (arrangement, snapshot) in self.arrangements.iter().zip(snapshots) {
             arrangement.new.replace(snapshot);
         }
@@ -308,11 +308,11 @@ impl Table {
     }
 
     /// From now on, changes of a derived relation affect only its new version.
-    pub fn begin_update(&self) {
+    pub(crate) fn begin_update(&self) {
         self.pending.replace(Some(Log::new(&self.meter)));
     }
 
-    pub fn end_update(&self) {
+    pub(crate) fn end_update(&self) {
         self.pending
             .take()
             .into_iter()
@@ -324,12 +324,12 @@ impl Table {
             .replace((!changes.is_empty()).then(|| Rc::new(changes)));
     }
 
-    pub fn changes(&self) -> Option<Rc<Log>> {
+    pub(crate) fn changes(&self) -> Option<Rc<Log>> {
         self.changes.borrow().clone()
     }
 
     /// Makes the new version the old one.
-    pub async fn commit(&self) {
+    pub(crate) async fn commit(&self) {
         for arrangement in &self.arrangements {
             arrangement
                 .old
@@ -377,7 +377,7 @@ const BUFFERED: usize = 32;
 
 impl Reader {
     /// Starts on an arrangement, or on the rows of a derived relation.
-    pub fn open(&mut self, table: &Table, arrangement: usize, version: Version) {
+    pub(crate) fn open(&mut self, table: &Table, arrangement: usize, version: Version) {
         let Some(arrangement) = table.arrangements.get(arrangement) else {
             return self.open_index(&table.derived, version);
         };
@@ -386,7 +386,7 @@ impl Reader {
         self.source = Source::Arranged(snapshot);
     }
 
-    pub fn open_index(&mut self, index: &Rc<Index>, version: Version) {
+    pub(crate) fn open_index(&mut self, index: &Rc<Index>, version: Version) {
         let seek = self.cursor.seek_mut();
         let low = seek.low.as_ref().map_or(&[][..], |(low, _)| low);
         self.source = Source::Memory(
@@ -399,7 +399,7 @@ impl Reader {
     }
 
     /// The cursor and its snapshot, unless the reader is on an index in memory.
-    pub fn arranged(&mut self) -> Option<(&mut Cursor, &Snapshot)> {
+    pub(crate) fn arranged(&mut self) -> Option<(&mut Cursor, &Snapshot)> {
         match &self.source {
             Source::Arranged(snapshot) => Some((&mut self.cursor, snapshot)),
             _ => None,
@@ -407,7 +407,7 @@ impl Reader {
     }
 
     #[inline]
-    pub fn advance(&mut self) -> Next {
+    pub(crate) fn advance(&mut self) -> Next {
         if let Source::Arranged(snapshot) = &self.source {
             return match self.cursor.advance_once(snapshot) {
                 Some(true) => Next::Row,
@@ -456,7 +456,7 @@ impl Reader {
 
     /// The current row, in two pieces. Only valid after [`Next::Row`].
     #[inline]
-    pub fn row(&self) -> (&[u8], &[u8]) {
+    pub(crate) fn row(&self) -> (&[u8], &[u8]) {
         if let Source::Arranged(snapshot) = &self.source {
             return self.cursor.row(snapshot);
         }

@@ -15,11 +15,11 @@ pub(super) struct Warnings {
 
 impl Warnings {
     /// Whether a failure in this rule would be reported.
-    pub fn wants(&self, rule: &str) -> bool {
+    pub(crate) fn wants(&self, rule: &str) -> bool {
         !self.is_muted.get() && !self.reported.borrow().contains(rule)
     }
 
-    pub fn add(&self, rule: &str, error: &str) {
+    pub(crate) fn add(&self, rule: &str, error: &str) {
         if self.wants(rule) {
             self.reported.borrow_mut().insert(rule.to_owned());
             // The terms of inlined views are part of the query's rule.
@@ -34,7 +34,7 @@ impl Warnings {
     }
 
     /// The warnings since the last call.
-    pub fn take(&self) -> Vec<String> {
+    pub(crate) fn take(&self) -> Vec<String> {
         self.pending.take()
     }
 }

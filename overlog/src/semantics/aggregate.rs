@@ -73,7 +73,7 @@ pub fn aggregate(op: AggOp, contributions: &[Vec<Value>]) -> Result<Option<Value
 }
 
 /// The sum of ints or of floats.
-pub(crate) fn sum(items: &[&Value]) -> Result<Value, String> {
+pub fn sum(items: &[&Value]) -> Result<Value, String> {
     match total(items)? {
         Total::Ints(n) => i64::try_from(n)
             .map(Value::Int)

@@ -11,7 +11,7 @@
 
 #[path = "suite"]
 mod suite {
-    pub mod generator;
+    pub(crate) mod generator;
 }
 
 use overlog::check::{CompileOptions, Sources, compile};

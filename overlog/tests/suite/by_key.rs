@@ -4,7 +4,7 @@ use super::compare::{Input, agree, runs_or_restarts};
 use super::harness::{Host, program};
 use overlog::Value;
 use overlog::node::Node;
-use overlog::oracle::Node as Oracle;
+use overlog_oracle::Node as Oracle;
 use proptest::prelude::*;
 
 const TABLES: &str = "table order(Id: int, Size: int, Want: int) keys(Id);

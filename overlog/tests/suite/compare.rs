@@ -12,17 +12,17 @@ use std::sync::Arc;
 
 /// What a node goes through.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     Run(Vec<(String, Vec<String>)>),
     /// The process ends and starts again, with what it stored.
     Restart,
 }
 
 /// An event whose columns are ints.
-pub type Input = (&'static str, Vec<i64>);
+pub(crate) type Input = (&'static str, Vec<i64>);
 
 /// The runs as steps, with a restart in place of each whose number is 0.
-pub fn runs_or_restarts(runs: &[(Vec<Input>, u8)]) -> Vec<Step> {
+pub(crate) fn runs_or_restarts(runs: &[(Vec<Input>, u8)]) -> Vec<Step> {
     let literals =
         |(name, row): &Input| (name.to_string(), row.iter().map(i64::to_string).collect());
     let step = |(inputs, choice): &(Vec<Input>, u8)| match choice {
@@ -33,7 +33,7 @@ pub fn runs_or_restarts(runs: &[(Vec<Input>, u8)]) -> Vec<Step> {
 }
 
 /// Random inputs for the events of a program.
-pub fn steps(program: &Program, all: &[Vec<u8>]) -> Vec<Step> {
+pub(crate) fn steps(program: &Program, all: &[Vec<u8>]) -> Vec<Step> {
     let filled = |name: &str| program.find(name).is_some();
     let mut inputs: Vec<(String, &Rel)> = Vec::new();
     for rel in RELS {
@@ -90,7 +90,7 @@ fn rows(inputs: &[(String, Vec<String>)], program: &Program) -> Vec<(RelId, Row)
 const WALL: i64 = 1_700_000_000_000_000_000;
 
 /// A node and what it stored.
-pub struct Stored<S> {
+pub(crate) struct Stored<S> {
     program: Arc<Program>,
     pub node: S,
     tables: BTreeMap<RelId, BTreeSet<Row>>,
@@ -98,7 +98,7 @@ pub struct Stored<S> {
 }
 
 impl<S: Subject> Stored<S> {
-    pub fn new(program: &Arc<Program>) -> Stored<S> {
+    pub(crate) fn new(program: &Arc<Program>) -> Stored<S> {
         Stored {
             program: program.clone(),
             node: make(program),
@@ -107,7 +107,7 @@ impl<S: Subject> Stored<S> {
         }
     }
 
-    pub fn step(&mut self, step: Option<&Step>) -> Result<Output, RunError> {
+    pub(crate) fn step(&mut self, step: Option<&Step>) -> Result<Output, RunError> {
         self.runs += 1;
         let time = Time {
             wall_ns: WALL + self.runs,
@@ -154,10 +154,10 @@ fn make<S: Subject>(program: &Arc<Program>) -> S {
 }
 
 /// What happened in a case: to know that the cases are worth something.
-pub type Seen = BTreeMap<&'static str, usize>;
+pub(crate) type Seen = BTreeMap<&'static str, usize>;
 
 /// Runs the steps on both, and compares outputs and states after each. `Err` says what differs.
-pub fn agree<A: Subject, B: Subject>(
+pub(crate) fn agree<A: Subject, B: Subject>(
     one: &Arc<Program>,
     other: &Arc<Program>,
     steps: &[Step],

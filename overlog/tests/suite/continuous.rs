@@ -5,7 +5,8 @@ use super::harness::{program, show};
 use super::properties::for_all_seeing;
 use overlog::continuous::{Dataflows, NOW, Options, Plan, Report, Stop};
 use overlog::ir::{Program, RelId};
-use overlog::{EvalError, Function, Host, Row, Type, Value, oracle, prepare_query};
+use overlog::{EvalError, Function, Host, Row, Type, Value, prepare_query};
+use overlog_oracle as oracle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

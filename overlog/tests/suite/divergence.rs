@@ -158,13 +158,21 @@ fn a_subscription_reports_an_unavailable_view() {
     let mut n = Host::<Node>::with(UP, ten_rounds);
     n.run(&[("add", row![5])]);
     let query = "? q(X) :- odd(X);";
-    let query = overlog::check::compile_query(&n.program, query).unwrap();
-    let subscription = n.node.subscribe(&query.rule, &query.functions).unwrap();
-    assert_eq!(n.node.changes(subscription).unwrap().0.len(), 1);
+    let query = overlog::prepare_query(&n.program, query, &Default::default()).unwrap();
+    let limits = overlog::Limits {
+        steps: 1 << 20,
+        bytes: 1 << 20,
+    };
+    let subscribe = |n: &mut Host<Node>| {
+        let mut stream = n.node.follow(&query, true, limits)?;
+        assert_eq!(n.node.advance(&mut stream, 1 << 20)?.added.len(), 1);
+        Ok::<_, String>(stream)
+    };
+    let mut stream = subscribe(&mut n).unwrap();
     n.run(&[("add", row![6])]);
-    let why = n.node.changes(subscription).unwrap_err();
+    let why = n.node.advance(&mut stream, 1 << 20).unwrap_err();
     assert!(why.contains("up did not converge"), "{why}");
-    assert!(n.node.subscribe(&query.rule, &query.functions).is_err());
-    n.run(&[("add", row![3]), ("drop", row![6])]);
-    assert_eq!(n.node.changes(subscription).unwrap().0.len(), 1);
+    assert!(subscribe(&mut n).is_err());
+    n.run(&[("drop", row![6])]);
+    assert!(subscribe(&mut n).is_ok());
 }

@@ -12,36 +12,36 @@ use rules::Rule;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Choices, one after the other; 0 when they are used up.
-pub struct Choices<'a> {
+pub(crate) struct Choices<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
 impl<'a> Choices<'a> {
-    pub fn new(bytes: &'a [u8]) -> Choices<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Choices<'a> {
         Choices { bytes, at: 0 }
     }
 
     /// Below `n`.
-    pub fn below(&mut self, n: usize) -> usize {
+    pub(crate) fn below(&mut self, n: usize) -> usize {
         let byte = self.bytes.get(self.at).copied().unwrap_or(0);
         self.at += 1;
         usize::from(byte) % n.max(1)
     }
 
     /// True in one of `n` cases; false for 0.
-    pub fn one_in(&mut self, n: usize) -> bool {
+    pub(crate) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == n - 1
     }
 
-    pub fn pick<'t, T>(&mut self, items: &'t [T]) -> &'t T {
+    pub(crate) fn pick<'t, T>(&mut self, items: &'t [T]) -> &'t T {
         &items[self.below(items.len())]
     }
 }
 
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ty {
+pub(crate) enum Ty {
     Int,
     Str,
     List,
@@ -55,7 +55,7 @@ use Ty::{Addr, Any, Bool, Float, Int, List, Str};
 
 /// What a relation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Table,
     Volatile,
     /// By the event `log`.
@@ -71,7 +71,7 @@ pub enum Kind {
 }
 
 /// A relation that programs may use.
-pub struct Rel {
+pub(crate) struct Rel {
     pub name: &'static str,
     pub kind: Kind,
     pub columns: &'static [(&'static str, Ty, &'static str)],
@@ -106,7 +106,7 @@ impl Rel {
         }
     }
 
-    pub fn is_event(&self) -> bool {
+    pub(crate) fn is_event(&self) -> bool {
         matches!(self.kind, Kind::Event(_) | Kind::Log | Kind::Timer)
     }
 
@@ -124,7 +124,7 @@ const ABC: &[(&str, Ty, &str)] = &[("A", Int, ""), ("B", Int, ""), ("C", Str, ""
 const KEYS: &[&str] = &["", "keys(A)", "keys(B)", "keys()"];
 
 /// All relations.
-pub const RELS: &[Rel] = &[
+pub(crate) const RELS: &[Rel] = &[
     Rel::new("t0", Kind::Table, AB).keyed(&["", "keys(A)", "keys()"]),
     Rel::new("t1", Kind::Table, ABC).keyed(&["", "keys(A)", "keys(A, B)", "keys(C)"]),
     Rel::new("t2", Kind::Volatile, &[("A", Str, ""), ("B", Int, "")]).keyed(KEYS),
@@ -190,12 +190,12 @@ pub const RELS: &[Rel] = &[
 ];
 
 /// A relation by name.
-pub fn rel(name: &str) -> &'static Rel {
+pub(crate) fn rel(name: &str) -> &'static Rel {
     RELS.iter().find(|r| r.name == name).unwrap()
 }
 
 /// The statements of a program, declarations first.
-pub fn program(keys: &[u8], rules: &[Vec<u8>]) -> Vec<String> {
+pub(crate) fn program(keys: &[u8], rules: &[Vec<u8>]) -> Vec<String> {
     let mut used = BTreeSet::new();
     let mut body = Vec::new();
     for (i, bytes) in rules.iter().enumerate() {
@@ -301,7 +301,7 @@ fn type_name(ty: Ty) -> &'static str {
 }
 
 /// A literal.
-pub fn constant(c: &mut Choices<'_>, ty: Ty) -> String {
+pub(crate) fn constant(c: &mut Choices<'_>, ty: Ty) -> String {
     let all: &[&str] = match ty {
         Int if c.one_in(30) => &["9223372036854775807", "-1"],
         Int => &["0", "1", "2", "3"],

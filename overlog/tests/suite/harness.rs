@@ -18,7 +18,7 @@ macro_rules! row {
 macro_rules! on_all_engines {
     ($($test:ident),* $(,)?) => {
         mod oracle {
-            $(#[test] fn $test() { super::$test::<overlog::oracle::Node>() })*
+            $(#[test] fn $test() { super::$test::<overlog_oracle::Node>() })*
         }
         mod engine {
             $(#[test] fn $test() { super::$test::<overlog::node::Node>() })*
@@ -44,7 +44,7 @@ macro_rules! forward_runs {
 }
 
 /// The program, or a panic with what is wrong in it.
-pub fn program(text: &str) -> Arc<Program> {
+pub(crate) fn program(text: &str) -> Arc<Program> {
     match check(text) {
         Ok(program) => Arc::new(program),
         Err(why) => panic!("{why}"),
@@ -52,7 +52,7 @@ pub fn program(text: &str) -> Arc<Program> {
 }
 
 /// The program, or what is wrong in it.
-pub fn check(text: &str) -> Result<Program, String> {
+pub(crate) fn check(text: &str) -> Result<Program, String> {
     let mut sources = Sources::new();
     sources.add("test.olg", text);
     compile("test.olg", &sources, &[], CompileOptions::default())
@@ -61,12 +61,12 @@ pub fn check(text: &str) -> Result<Program, String> {
 }
 
 /// The query, or a panic with what is wrong in it.
-pub fn prepare(program: &Program, text: &str) -> Prepared {
+pub(crate) fn prepare(program: &Program, text: &str) -> Prepared {
     prepare_query(program, text, &overlog::Host::default()).unwrap_or_else(|why| panic!("{why}"))
 }
 
 /// The program with all views on demand.
-pub fn all_lazy(program: &Program) -> Program {
+pub(crate) fn all_lazy(program: &Program) -> Program {
     let mut lazy = program.clone();
     for relation in &mut lazy.relations {
         if let RelKind::View { kept, .. } = &mut relation.kind {
@@ -77,10 +77,10 @@ pub fn all_lazy(program: &Program) -> Program {
 }
 
 /// The address of the node under test.
-pub const ME: &str = "me";
+pub(crate) const ME: &str = "me";
 
 /// A node with a program, started.
-pub struct Host<S> {
+pub(crate) struct Host<S> {
     pub program: Arc<Program>,
     pub node: S,
     /// What the last run, or the start, did.
@@ -90,19 +90,19 @@ pub struct Host<S> {
 
 impl<S: Subject> Host<S> {
     /// A new store.
-    pub fn new(text: &str) -> Host<S> {
+    pub(crate) fn new(text: &str) -> Host<S> {
         Host::with(text, |_| {})
     }
 
     /// A new store, and other options than the usual.
-    pub fn with(text: &str, change: impl FnOnce(&mut Options)) -> Host<S> {
+    pub(crate) fn with(text: &str, change: impl FnOnce(&mut Options)) -> Host<S> {
         let mut host = Host::unstarted(text, change);
         host.start(true);
         host
     }
 
     /// Not started, to be restored first. All events of the program are observed.
-    pub fn unstarted(text: &str, change: impl FnOnce(&mut Options)) -> Host<S> {
+    pub(crate) fn unstarted(text: &str, change: impl FnOnce(&mut Options)) -> Host<S> {
         let program = program(text);
         let mut options = Options::new(Value::addr(ME));
         options.observe = events(&program);
@@ -119,25 +119,25 @@ impl<S: Subject> Host<S> {
         }
     }
 
-    pub fn start(&mut self, new: bool) {
+    pub(crate) fn start(&mut self, new: bool) {
         self.last = self.try_start(new).unwrap();
     }
 
-    pub fn try_start(&mut self, new: bool) -> Result<Output, RunError> {
+    pub(crate) fn try_start(&mut self, new: bool) -> Result<Output, RunError> {
         self.node.start(new, self.now)
     }
 
-    pub fn restore(&mut self, table: &str, rows: &[Vec<Value>]) {
+    pub(crate) fn restore(&mut self, table: &str, rows: &[Vec<Value>]) {
         let rows = rows.iter().map(|r| Row::new(r)).collect();
         self.node.restore(self.rel(table), rows).unwrap();
     }
 
     /// A run, 1 us later than the last.
-    pub fn run(&mut self, inputs: &[(&str, Vec<Value>)]) {
+    pub(crate) fn run(&mut self, inputs: &[(&str, Vec<Value>)]) {
         self.last = self.try_run(inputs).unwrap();
     }
 
-    pub fn try_run(&mut self, inputs: &[(&str, Vec<Value>)]) -> Result<Output, RunError> {
+    pub(crate) fn try_run(&mut self, inputs: &[(&str, Vec<Value>)]) -> Result<Output, RunError> {
         self.now.wall_ns += 1_000;
         self.now.mono_ns += 1_000;
         let inputs = inputs
@@ -147,20 +147,20 @@ impl<S: Subject> Host<S> {
         self.node.run(inputs, self.now)
     }
 
-    pub fn rel(&self, name: &str) -> RelId {
+    pub(crate) fn rel(&self, name: &str) -> RelId {
         self.program
             .find(name)
             .unwrap_or_else(|| panic!("no relation {name}"))
     }
 
     /// The rows of a table or view.
-    pub fn rows(&mut self, name: &str) -> Vec<String> {
+    pub(crate) fn rows(&mut self, name: &str) -> Vec<String> {
         let rel = self.rel(name);
         self.node.rows(rel).unwrap().iter().map(show).collect()
     }
 
     /// The rows of an event in the last run, by tick.
-    pub fn seen(&self, name: &str) -> Vec<String> {
+    pub(crate) fn seen(&self, name: &str) -> Vec<String> {
         let rel = self.rel(name);
         self.last
             .observed
@@ -171,7 +171,7 @@ impl<S: Subject> Host<S> {
     }
 
     /// The last run's messages.
-    pub fn sent(&self) -> Vec<String> {
+    pub(crate) fn sent(&self) -> Vec<String> {
         let show = |m: &overlog::api::Message| {
             format!("{}({})", self.program.relation(m.rel).name, show(&m.row))
         };
@@ -179,7 +179,7 @@ impl<S: Subject> Host<S> {
     }
 
     /// The last run's changes of durable tables.
-    pub fn changes(&self) -> Vec<String> {
+    pub(crate) fn changes(&self) -> Vec<String> {
         let sign = |insert| if insert { '+' } else { '-' };
         let show = |c: &overlog::api::Change| {
             format!(
@@ -193,7 +193,7 @@ impl<S: Subject> Host<S> {
     }
 
     /// The last run's conflicts: table, winner, loser.
-    pub fn conflicts(&self) -> Vec<String> {
+    pub(crate) fn conflicts(&self) -> Vec<String> {
         self.last
             .conflicts
             .iter()
@@ -202,7 +202,7 @@ impl<S: Subject> Host<S> {
     }
 
     /// The rules of the last run's errors.
-    pub fn failed(&self) -> Vec<&str> {
+    pub(crate) fn failed(&self) -> Vec<&str> {
         self.last
             .errors
             .iter()
@@ -210,7 +210,7 @@ impl<S: Subject> Host<S> {
             .collect()
     }
 
-    pub fn violations(&self) -> Vec<String> {
+    pub(crate) fn violations(&self) -> Vec<String> {
         self.last
             .violations
             .iter()
@@ -221,14 +221,14 @@ impl<S: Subject> Host<S> {
 
 impl Host<overlog::Node> {
     /// The rows that the dataflow of a kept view stores.
-    pub fn stored(&self, view: &str) -> u64 {
+    pub(crate) fn stored(&self, view: &str) -> u64 {
         let all = self.node.dataflow_statistics();
         all.iter().find(|flow| flow.name == view).unwrap().rows
     }
 }
 
 /// All events that the host can observe.
-pub fn events(program: &Program) -> Vec<RelId> {
+pub(crate) fn events(program: &Program) -> Vec<RelId> {
     let event = |r: &overlog::ir::Relation| {
         matches!(r.kind, RelKind::Event { .. }) && !r.name.starts_with("sys_")
     };
@@ -241,7 +241,7 @@ pub fn events(program: &Program) -> Vec<RelId> {
 }
 
 /// `1, "a"`
-pub fn show(row: &Row) -> String {
+pub(crate) fn show(row: &Row) -> String {
     row.values()
         .iter()
         .map(Value::to_string)

@@ -2,7 +2,8 @@
 
 use super::harness::{check, program, show};
 use overlog::api::{Options, Time};
-use overlog::{CompiledQuery, Host, Prepared, Value, oracle, prepare_query};
+use overlog::{CompiledQuery, Host, Prepared, Value, prepare_query};
+use overlog_oracle as oracle;
 use proptest::prelude::*;
 
 const PROGRAM: &str = r#"

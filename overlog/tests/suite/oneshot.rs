@@ -3,10 +3,11 @@
 use super::compare::{Seen, Stored};
 use super::harness::{all_lazy, prepare, program, show};
 use super::properties::for_all_seeing;
+use overlog::Value;
 use overlog::api::{Options, Time};
 use overlog::ir::RelId;
 use overlog::oneshot::{Evaluation, Settings, evaluate, select};
-use overlog::{Value, oracle};
+use overlog_oracle as oracle;
 use std::sync::Arc;
 
 fn settings(workers: usize) -> Settings {

@@ -6,7 +6,8 @@ use overlog::api::{Options, Time};
 use overlog::ir::{Program, RelId};
 use overlog::node::Node;
 use overlog::query::{Limits, Selection, Tree, ViewHint};
-use overlog::{Prepared, Row, Value, oracle};
+use overlog::{Prepared, Row, Value};
+use overlog_oracle as oracle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -9,7 +9,8 @@ use super::harness::check;
 use super::shrink::{Check, shrunk};
 use super::subject::{Interpreted, LowRowLimit, Variant};
 use overlog::ir::{Program, Rule, Term};
-use overlog::{node, oracle};
+use overlog::node;
+use overlog_oracle as oracle;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
@@ -79,7 +80,7 @@ fn for_all(name: &str, test: impl Fn(Program, &[Step]) -> Result<Seen, String>) 
 }
 
 /// Like `for_all`, with another list of what some case must have covered.
-pub fn for_all_seeing(
+pub(crate) fn for_all_seeing(
     name: &str,
     expected: &[&str],
     test: impl Fn(Program, &[Step]) -> Result<Seen, String>,

@@ -5,8 +5,8 @@ use super::harness::{Host, check, program};
 use super::subject::Subject;
 use overlog::Value;
 use overlog::node::Node;
-use overlog::oracle::Node as Oracle;
 use overlog::plan::lag::late_views;
+use overlog_oracle::Node as Oracle;
 use proptest::prelude::*;
 
 on_all_engines!(a_sum_beyond_64_bits_drops_only_its_group);

@@ -5,10 +5,10 @@ use super::harness::check;
 use overlog::ir::Program;
 
 /// Runs a program and steps, and says what differs.
-pub type Check<'a> = &'a dyn Fn(Program, &[Step]) -> Result<Seen, String>;
+pub(crate) type Check<'a> = &'a dyn Fn(Program, &[Step]) -> Result<Seen, String>;
 
 /// The smallest program and steps found that still fail, and how.
-pub fn shrunk(
+pub(crate) fn shrunk(
     mut statements: Vec<String>,
     mut steps: Vec<Step>,
     mut why: String,

@@ -10,13 +10,13 @@ use overlog::{Host, Prepared, Row, prepare_query};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     steps: 20_000_000,
     bytes: 256 << 20,
 };
 
 /// The rows that a stream adds until it has nothing to do.
-pub fn drain(node: &mut Node, stream: &mut Stream) -> Result<Vec<Row>, String> {
+pub(crate) fn drain(node: &mut Node, stream: &mut Stream) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
     loop {
         let page = node.advance(stream, 50)?;
@@ -28,7 +28,7 @@ pub fn drain(node: &mut Node, stream: &mut Stream) -> Result<Vec<Row>, String> {
     }
 }
 
-pub fn select(
+pub(crate) fn select(
     node: &mut Node,
     query: &Prepared,
     selection: &Selection,
@@ -42,20 +42,20 @@ pub fn select(
 }
 
 /// A subscription and the result that its pages add up to.
-pub struct Mirror {
+pub(crate) struct Mirror {
     pub stream: Stream,
     rows: BTreeSet<Row>,
 }
 
 impl Mirror {
-    pub fn new(node: &mut Node, query: &Prepared) -> Mirror {
+    pub(crate) fn new(node: &mut Node, query: &Prepared) -> Mirror {
         Mirror {
             stream: node.follow(query, true, LIMITS).unwrap(),
             rows: BTreeSet::new(),
         }
     }
 
-    pub fn slice(&mut self, node: &mut Node, steps: u64) {
+    pub(crate) fn slice(&mut self, node: &mut Node, steps: u64) {
         let page = node.advance(&mut self.stream, steps).unwrap();
         for row in page.removed {
             assert!(self.rows.remove(&row), "{row:?} was removed but not added");
@@ -65,7 +65,7 @@ impl Mirror {
         }
     }
 
-    pub fn rows(&mut self, node: &mut Node) -> Vec<Row> {
+    pub(crate) fn rows(&mut self, node: &mut Node) -> Vec<Row> {
         while node.has_work(&self.stream) {
             self.slice(node, 50);
         }
@@ -74,7 +74,7 @@ impl Mirror {
 }
 
 /// A node whose relations are read through the query planner, in several ways that must agree.
-pub struct Queried {
+pub(crate) struct Queried {
     node: Node,
     /// The program with all views on demand, so that queries evaluate the rules of kept views too.
     lazy: Program,

@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// A node that runs programs.
-pub trait Subject: Sized {
+pub(crate) trait Subject: Sized {
     const NAME: &str;
     fn new(program: Arc<Program>, options: Options) -> Result<Self, RunError>;
     fn restore(&mut self, rel: RelId, rows: Vec<Row>) -> Result<(), RunError>;
@@ -20,23 +20,23 @@ pub trait Subject: Sized {
     fn query(&mut self, query: &str) -> Result<Vec<Row>, String>;
 }
 
-impl Subject for overlog::oracle::Node {
+impl Subject for overlog_oracle::Node {
     const NAME: &str = "oracle";
 
     fn new(program: Arc<Program>, options: Options) -> Result<Self, RunError> {
-        overlog::oracle::Node::new(program, options)
+        overlog_oracle::Node::new(program, options)
     }
 
     forward_runs!();
 
     fn rows(&mut self, rel: RelId) -> Result<Vec<Row>, String> {
-        overlog::oracle::Node::rows(self, rel)
+        overlog_oracle::Node::rows(self, rel)
     }
 
     fn query(&mut self, query: &str) -> Result<Vec<Row>, String> {
         let compiled =
             overlog::check::compile_query(self.program(), query).map_err(|d| d.render())?;
-        overlog::oracle::Node::query(self, &compiled)
+        overlog_oracle::Node::query(self, &compiled)
     }
 }
 
@@ -74,13 +74,13 @@ impl Subject for overlog::node::Node {
 }
 
 /// A way to configure the engine.
-pub trait Setup {
+pub(crate) trait Setup {
     const NAME: &str;
     fn apply(planned: Planned, options: &mut Options) -> Planned;
 }
 
 /// No generated code is attached.
-pub struct Interpreted;
+pub(crate) struct Interpreted;
 
 impl Setup for Interpreted {
     const NAME: &str = "interpreted";
@@ -91,7 +91,7 @@ impl Setup for Interpreted {
 }
 
 /// Adds a row limit that ordinary ticks of generated programs reach. It varies with the program.
-pub struct LowRowLimit<S>(PhantomData<S>);
+pub(crate) struct LowRowLimit<S>(PhantomData<S>);
 
 impl<S: Setup> Setup for LowRowLimit<S> {
     const NAME: &str = S::NAME;
@@ -103,7 +103,7 @@ impl<S: Setup> Setup for LowRowLimit<S> {
 }
 
 /// The engine with a setup.
-pub struct Variant<S>(pub Node, PhantomData<S>);
+pub(crate) struct Variant<S>(pub Node, PhantomData<S>);
 
 impl<S: Setup> Subject for Variant<S> {
     const NAME: &str = S::NAME;

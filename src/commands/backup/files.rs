@@ -27,7 +27,7 @@ async fn source(io: &Io, file: &Path) -> anyhow::Result<Option<ClusterId>> {
 }
 
 /// FILE.N for partition N. A backup of that partition alone goes to FILE, unless that is the root partition's.
-pub async fn name(
+pub(crate) async fn name(
     io: &Io,
     file: &Path,
     partition: &Partition,
@@ -42,7 +42,7 @@ pub async fn name(
 }
 
 /// Checks that `file` is missing, or is a regular file and `force` is set.
-pub fn check_free(file: &Path, force: bool) -> anyhow::Result<()> {
+pub(crate) fn check_free(file: &Path, force: bool) -> anyhow::Result<()> {
     let shown = file.display();
     let Ok(there) = file.symlink_metadata() else {
         return Ok(());
@@ -59,7 +59,12 @@ pub fn check_free(file: &Path, force: bool) -> anyhow::Result<()> {
 }
 
 /// Checks that the backup of `partition` may be written to `file`.
-pub async fn check(io: &Io, file: &Path, partition: &Partition, force: bool) -> anyhow::Result<()> {
+pub(crate) async fn check(
+    io: &Io,
+    file: &Path,
+    partition: &Partition,
+    force: bool,
+) -> anyhow::Result<()> {
     check_free(file, force)?;
     let shown = file.display();
     let other = source(io, file).await?.unwrap_or(partition.cluster);
@@ -73,7 +78,7 @@ pub async fn check(io: &Io, file: &Path, partition: &Partition, force: bool) -> 
 }
 
 /// A temporary file with mode 0600. Those that killed backups have left in `dir` are removed.
-pub fn temporary(dir: &Path) -> std::io::Result<NamedTempFile> {
+pub(crate) fn temporary(dir: &Path) -> std::io::Result<NamedTempFile> {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with(PARTIAL) {
             // It may be another user's.

@@ -19,7 +19,7 @@ const LARGEST: u64 = 1 << 30;
 const LISTED: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
+pub(crate) enum Workload {
     CreateEmpty,
     Create,
     Stat,
@@ -36,7 +36,7 @@ pub enum Workload {
 }
 
 /// Each thread of each of these has its own directory. The names are stable values in JSON output.
-pub const SMALL_FILES: [(Workload, &str); 8] = [
+pub(crate) const SMALL_FILES: [(Workload, &str); 8] = [
     (Workload::CreateEmpty, "create an empty file"),
     (Workload::Create, "create a file of 4 KiB"),
     (Workload::Stat, "stat a file"),
@@ -47,7 +47,7 @@ pub const SMALL_FILES: [(Workload, &str); 8] = [
     (Workload::Unlink, "remove a file"),
 ];
 /// The first of these writes the file that the others use.
-pub const LARGE_FILE: [(Workload, &str); 5] = [
+pub(crate) const LARGE_FILE: [(Workload, &str); 5] = [
     (Workload::WriteLarge, "write 1 MiB, in sequence"),
     (Workload::ReadLarge, "read 1 MiB, in sequence"),
     (Workload::WriteRandom, "write 4 KiB, anywhere"),
@@ -56,17 +56,17 @@ pub const LARGE_FILE: [(Workload, &str); 5] = [
 ];
 
 /// Set by a signal, so that the workers stop and the scratch directories are removed.
-pub static STOPS: AtomicBool = AtomicBool::new(false);
+pub(crate) static STOPS: AtomicBool = AtomicBool::new(false);
 
 /// A scratch directory, removed on drop.
-pub struct Scratch {
+pub(crate) struct Scratch {
     pub path: PathBuf,
     /// The number of files per workload.
     files: u64,
 }
 
 impl Scratch {
-    pub fn create(dir: &Path, name: &str, files: u64) -> anyhow::Result<Scratch> {
+    pub(crate) fn create(dir: &Path, name: &str, files: u64) -> anyhow::Result<Scratch> {
         let path = dir.join(format!(".boomfs-bench-{}-{name}", std::process::id()));
         fs::create_dir(&path).with_context(|| format!("cannot write to {}", dir.display()))?;
         Ok(Scratch { path, files })
@@ -82,7 +82,7 @@ impl Scratch {
     }
 
     /// Creates the directories and files that a workload of small files starts with.
-    pub fn prepare(&self, work: Workload, threads: usize) -> anyhow::Result<()> {
+    pub(crate) fn prepare(&self, work: Workload, threads: usize) -> anyhow::Result<()> {
         let count = match work {
             Workload::CreateEmpty | Workload::Create | Workload::ListNames | Workload::List => {
                 LISTED
@@ -106,7 +106,7 @@ impl Scratch {
     }
 
     /// Drops the prepared files from the page cache, and makes a boomfs mount return its delegations.
-    pub fn uncache(&self) -> anyhow::Result<()> {
+    pub(crate) fn uncache(&self) -> anyhow::Result<()> {
         for dir in fs::read_dir(&self.path)? {
             for entry in fs::read_dir(dir?.path())? {
                 let entry = entry?;
@@ -121,7 +121,12 @@ impl Scratch {
 
     /// Runs a workload until it is done or `span` has passed. Returns operations per second, including the time to flush
     /// deferred work.
-    pub fn measure(&self, work: Workload, threads: usize, span: Duration) -> io::Result<f64> {
+    pub(crate) fn measure(
+        &self,
+        work: Workload,
+        threads: usize,
+        span: Duration,
+    ) -> io::Result<f64> {
         let is_large = LARGE_FILE.iter().any(|(large, _)| *large == work);
         let large = is_large.then(|| self.open_large()).transpose()?;
         let begin = Instant::now();

@@ -15,7 +15,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the pipe is checked at the end.
 const POLL: Duration = Duration::from_millis(5);
 
-pub struct Consumer<'a> {
+pub(crate) struct Consumer<'a> {
     command: Option<&'a str>,
     cursor_file: Option<&'a Path>,
     /// The bytes written to stdout.
@@ -56,7 +56,7 @@ fn execute(command: &str, lines: &str) -> anyhow::Result<()> {
 }
 
 impl<'a> Consumer<'a> {
-    pub fn new(command: Option<&'a str>, cursor_file: Option<&'a Path>) -> Consumer<'a> {
+    pub(crate) fn new(command: Option<&'a str>, cursor_file: Option<&'a Path>) -> Consumer<'a> {
         Consumer {
             command,
             cursor_file,
@@ -68,7 +68,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// The size at which a batch is complete.
-    pub fn batch_bytes(&self) -> usize {
+    pub(crate) fn batch_bytes(&self) -> usize {
         if self.command.is_some() {
             1 << 20
         } else {
@@ -77,7 +77,11 @@ impl<'a> Consumer<'a> {
     }
 
     /// Delivers the lines that precede a cursor. Returns whether stdout still has a reader.
-    pub async fn deliver(&mut self, lines: String, cursor: ChangeCursor) -> anyhow::Result<bool> {
+    pub(crate) async fn deliver(
+        &mut self,
+        lines: String,
+        cursor: ChangeCursor,
+    ) -> anyhow::Result<bool> {
         let command = self.command.filter(|_| !lines.is_empty());
         if let Some(command) = command.map(str::to_owned) {
             tokio::task::spawn_blocking(move || execute(&command, &lines)).await??;
@@ -95,7 +99,7 @@ impl<'a> Consumer<'a> {
     }
 
     /// Stores the last cursor, once the reader of stdout has taken all lines or has gone.
-    pub async fn finish(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn finish(&mut self) -> anyhow::Result<()> {
         let drained = async {
             while self.cursor_file.is_some() && self.written > 0 && bytes_in_pipe()? > 0 {
                 Io::real().sleep(POLL).await;

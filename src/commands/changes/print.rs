@@ -22,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args, Debug)]
 #[group(id = "print")]
-pub struct Args {
+pub(crate) struct Args {
     /// Start after this cursor, or at `now` [default: at the oldest change]
     #[arg(long, value_name = "CURSOR", value_parser = start)]
     since: Option<ChangeStart>,
@@ -66,7 +66,7 @@ fn stored_start(file: &Path) -> anyhow::Result<Option<ChangeStart>> {
     }
 }
 
-pub async fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
     let stored = args.cursor_file.as_deref().map(stored_start).transpose()?;
     let start = stored.flatten().or(args.since.clone()).unwrap_or_default();
     let client = connection::observe(&args.cluster, "changes", false).await?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 const CLASS_FILE: &str = "class";
 
 #[derive(clap::Args, Debug)]
-pub struct Add {
+pub(crate) struct Add {
     /// Data directories, one on each disk; created if missing. Those that are formatted already stay as they are
     #[arg(value_name = "DIR", required = true)]
     directories: Vec<PathBuf>,
@@ -23,7 +23,7 @@ pub struct Add {
     cluster: ClusterOptions,
 }
 
-pub fn class_name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn class_name(text: &str) -> Result<String, &'static str> {
     let name = boomfs_io::text::trim(text).to_ascii_lowercase();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     match (1..=64).contains(&name.len()) && name.bytes().all(is_allowed) {
@@ -32,7 +32,7 @@ pub fn class_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-pub async fn add(args: Add) -> anyhow::Result<()> {
+pub(crate) async fn add(args: Add) -> anyhow::Result<()> {
     let (namenodes, mut auth) = (
         discovery::namenodes(&args.cluster)?,
         args.cluster.auth.clone(),
@@ -54,7 +54,7 @@ pub async fn add(args: Add) -> anyhow::Result<()> {
 }
 
 /// Formats the directories that are not formatted yet. One token serves all of them.
-pub async fn format(
+pub(crate) async fn format(
     directories: &[PathBuf],
     class: Option<&str>,
     namenodes: &[String],
@@ -80,7 +80,7 @@ pub async fn format(
 }
 
 /// A directory that cannot be examined is not taken for a new one.
-pub fn is_formatted(data: &Path) -> bool {
+pub(crate) fn is_formatted(data: &Path) -> bool {
     ["identity", CLASS_FILE]
         .iter()
         .any(|name| data.join(name).try_exists().unwrap_or(true))
@@ -88,7 +88,7 @@ pub fn is_formatted(data: &Path) -> bool {
 
 /// Makes a formatted directory the working directory, and returns its relative path. That path stays on the disk even if
 /// the disk is unmounted.
-pub fn enter(data: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn enter(data: &Path) -> anyhow::Result<PathBuf> {
     let here = PathBuf::from(".");
     let is_usable = match std::env::set_current_dir(data) {
         Ok(()) => is_formatted(&here),
@@ -104,7 +104,7 @@ pub fn enter(data: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// The storage class that is stored in a directory.
-pub fn class(data: &Path) -> anyhow::Result<Option<String>> {
+pub(crate) fn class(data: &Path) -> anyhow::Result<Option<String>> {
     let path = data.join(CLASS_FILE);
     match boomfs_io::text::read(&path) {
         Ok(text) if text.trim().is_empty() => Ok(None),
@@ -117,7 +117,7 @@ pub fn class(data: &Path) -> anyhow::Result<Option<String>> {
 }
 
 /// Completes when the directory of a running DataNode has vanished.
-pub async fn until_unmounted(data: &Path) -> anyhow::Error {
+pub(crate) async fn until_unmounted(data: &Path) -> anyhow::Error {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let identity = data.join("identity");

@@ -13,7 +13,7 @@ use boomfs_client::{Client, NodeId, Op};
 
 /// The subcommands that take a DataNode out of service and return it.
 #[derive(clap::Subcommand, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// Move all replicas off a DataNode, so that it can be retired without loss of redundancy
     Drain {
         #[command(flatten)]
@@ -42,7 +42,7 @@ pub enum Command {
 
 /// The arguments of all three subcommands.
 #[derive(clap::Args, Debug)]
-pub struct Target {
+pub(crate) struct Target {
     /// DataNode ID, as shown by `boomfs status`
     #[arg(value_name = "NODE", required_unless_present = "host", value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
@@ -56,7 +56,7 @@ pub struct Target {
     cluster: ClusterOptions,
 }
 
-pub async fn run(command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     let (Command::Drain { target, .. }
     | Command::Maintenance { target, .. }
     | Command::Resume { target }) = &command;

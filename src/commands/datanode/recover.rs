@@ -19,7 +19,7 @@ const WANTED: &str = "
 const BATCH_BYTES: u64 = 4 << 30;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
@@ -30,7 +30,7 @@ pub struct Args {
 type MissingBlock = BTreeMap<BlockId, ReplicaInfo>;
 
 /// Asks each live DataNode for the blocks that are still missing.
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = connection::observe(&args.cluster, "recover", false).await?;
     let mut wanted = wanted(&client).await?;
     let missing = wanted.len();

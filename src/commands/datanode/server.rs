@@ -18,7 +18,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Options for running a DataNode.
 #[derive(clap::Args, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     /// Data directory; created if missing. Repeat it to serve several disks, which listen on consecutive ports and are
     /// formatted by `add-disk`, or by a first start with a token
     #[arg(long, value_name = "DIR", required = true)]
@@ -71,7 +71,7 @@ pub struct Run {
 }
 
 /// Serves the only data directory until a signal arrives.
-pub async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
+pub(crate) async fn serve(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
     let mut signals = Signals::install()?;
     let named = args.data.into_iter().next().unwrap_or_default();

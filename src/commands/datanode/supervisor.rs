@@ -51,13 +51,13 @@ struct Supervisor<'a> {
     disks: Vec<Disk>,
 }
 
-pub fn list_disks(args: &Run) -> anyhow::Result<()> {
+pub(crate) fn list_disks(args: &Run) -> anyhow::Result<()> {
     args.data
         .iter()
         .try_for_each(|data| output::raw(&[data.as_os_str().as_bytes(), &[0]].concat()))
 }
 
-pub async fn run(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Run, endpoint: &http::Endpoint) -> anyhow::Result<()> {
     options::check_advertised(&args.listen, args.advertise.as_deref())?;
     format_at_first_start(&args).await?;
     let mut signals = Signals::install()?;

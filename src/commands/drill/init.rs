@@ -13,14 +13,14 @@ use std::io::Write;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Cluster file to create [default: print it]
     file: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterOptions,
 }
 
-pub async fn run(args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if args.cluster.partition.is_some() {
         return Err(usage(
             "a drill works in the root partition; omit --partition",

@@ -17,7 +17,7 @@ const MAX_XATTR_BYTES: usize = 64 << 10;
 
 /// Who may use a file or directory.
 #[derive(Clone)]
-pub struct Access {
+pub(crate) struct Access {
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
@@ -39,7 +39,7 @@ fn local_acl(path: &Path, name: &[u8]) -> anyhow::Result<Option<Acl>> {
 
 impl Access {
     /// Of a local file or directory.
-    pub fn local(path: &Path, meta: &Metadata) -> anyhow::Result<Access> {
+    pub(crate) fn local(path: &Path, meta: &Metadata) -> anyhow::Result<Access> {
         let default_acl = meta.is_dir().then(|| local_acl(path, Xattr::DEFAULT));
         Ok(Access {
             uid: meta.uid(),
@@ -51,7 +51,7 @@ impl Access {
     }
 
     /// Of one in the cluster.
-    pub async fn remote(tree: &Tree, attr: &Attr) -> anyhow::Result<Access> {
+    pub(crate) async fn remote(tree: &Tree, attr: &Attr) -> anyhow::Result<Access> {
         let xattrs = match attr.extended {
             true => tree.client.xattrs(&tree.caller, attr.ino).await?,
             false => Vec::new(),
@@ -72,7 +72,7 @@ impl Access {
     }
 
     /// The widest mode that allows nobody more than the ACL does. In `mode`, the group's bits are the mask.
-    pub fn mode_without_acl(&self) -> u32 {
+    pub(crate) fn mode_without_acl(&self) -> u32 {
         let Some(acl) = self.acl.as_ref().filter(|acl| acl.masked) else {
             return self.mode;
         };
@@ -84,12 +84,12 @@ impl Access {
     }
 
     /// The mode of a copy without `-p`. It also stays within that of the file that it replaces.
-    pub fn new_mode(&self, ctx: &CopyCtx, replaced: Option<&Access>) -> u32 {
+    pub(crate) fn new_mode(&self, ctx: &CopyCtx, replaced: Option<&Access>) -> u32 {
         within(self.mode_without_acl() & 0o777 & !ctx.umask, replaced)
     }
 
     /// What a copy with this owner and group may keep. Another group gets no more than everybody else.
-    pub fn for_owner(mut self, uid: u32, gid: u32) -> Access {
+    pub(crate) fn for_owner(mut self, uid: u32, gid: u32) -> Access {
         if uid != self.uid {
             self.mode &= !SETUID;
         }
@@ -105,7 +105,7 @@ impl Access {
     }
 
     /// The attributes of its ACLs. A copy must also lose those that it has inherited.
-    pub fn acls(&self, is_dir: bool) -> impl Iterator<Item = (&'static [u8], Option<&Acl>)> {
+    pub(crate) fn acls(&self, is_dir: bool) -> impl Iterator<Item = (&'static [u8], Option<&Acl>)> {
         let default = is_dir.then_some((Xattr::DEFAULT, self.default_acl.as_ref()));
         [(Xattr::ACCESS, self.acl.as_ref())]
             .into_iter()
@@ -114,6 +114,6 @@ impl Access {
 }
 
 /// Takes from the group and from others what they could not do with a file that is replaced.
-pub fn within(mode: u32, replaced: Option<&Access>) -> u32 {
+pub(crate) fn within(mode: u32, replaced: Option<&Access>) -> u32 {
     replaced.map_or(mode, |old| mode & (old.mode_without_acl() | 0o700))
 }

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use std::io::{ErrorKind, Write};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Files to print
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
 }
 
 /// Writes the files to stdout.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
         if tally.take(print(tree, path).await) == Some(Stdout::Closed) {
@@ -30,13 +30,13 @@ pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
 
 /// Whether stdout still has a reader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Stdout {
+pub(crate) enum Stdout {
     Open,
     Closed,
 }
 
 /// Prints a file.
-pub async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Stdout> {
+pub(crate) async fn print(tree: &Tree, path: &RemotePath) -> anyhow::Result<Stdout> {
     let attr = tree.lookup(path, true).await?;
     if attr.kind != Kind::File {
         bail!(

@@ -7,7 +7,7 @@ use anyhow::Context;
 use boomfs_client::{Attr, Kind, SetAttr};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Octal or symbolic mode, such as 0755 or u+rwx,go-w
     #[arg(value_name = "MODE", value_parser = parse, allow_hyphen_values = true)]
     mode: Mode,
@@ -20,7 +20,7 @@ pub struct Args {
 }
 
 /// Changes permissions.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let umask = own_umask();
     let mut tally = Tally::default();
     for path in &args.paths {
@@ -70,7 +70,7 @@ pub(super) async fn each(
 
 /// A mode argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// An absolute mode.
     Octal(u32),
     /// Changes, applied in order.
@@ -79,7 +79,7 @@ pub enum Mode {
 
 /// One change: `u+rw`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Clause {
+pub(crate) struct Clause {
     /// The bits selected by `ugoa`; 0 selects all bits outside the umask.
     classes: u32,
     /// `+`, `-` or `=`.
@@ -97,7 +97,7 @@ enum Permissions {
 
 impl Mode {
     /// The resulting mode for a file.
-    pub fn of(&self, attr: &Attr, umask: u32) -> u32 {
+    pub(crate) fn of(&self, attr: &Attr, umask: u32) -> u32 {
         match self {
             // As in GNU chmod: a directory keeps its set-id bits unless they are named.
             Mode::Octal(mode) if attr.kind == Kind::Dir && *mode <= 0o777 => {
@@ -149,7 +149,7 @@ impl Clause {
 }
 
 /// Parses an octal mode.
-pub fn octal(text: &str) -> Result<u32, String> {
+pub(crate) fn octal(text: &str) -> Result<u32, String> {
     match u32::from_str_radix(text, 8) {
         Ok(mode) if mode <= 0o7777 && !text.starts_with('+') => Ok(mode),
         _ => Err("must be an octal number up to 7777, as in 0755".into()),

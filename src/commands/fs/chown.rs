@@ -9,7 +9,7 @@ use boomfs_client::SetAttr;
 
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
-pub struct Args {
+pub(crate) struct Args {
     /// OWNER, OWNER:GROUP or :GROUP, as numeric IDs or as names known on this machine
     #[arg(value_name = "OWNER[:GROUP]")]
     owner: String,
@@ -28,7 +28,7 @@ pub struct Args {
 }
 
 /// Changes owner and group.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let (uid, gid) = parse(&args.owner)?;
     let set = SetAttr {
         uid,

@@ -7,7 +7,7 @@ use boomfs_client::{Client, Ino, Kind};
 use boomfs_trees::Remote;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// File or directory to clone; it may be in a snapshot
     #[arg(value_name = "SRC")]
     source: RemotePath,
@@ -22,7 +22,7 @@ async fn partition_of(client: &Client, ino: Ino) -> anyhow::Result<Option<u32>> 
 }
 
 /// Makes a writable copy that shares the blocks of its source.
-pub async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, Args { source, target }: &Args) -> anyhow::Result<()> {
     let top = tree.lookup(source, true).await?;
     if tree.find(target, false).await?.is_some() {
         bail!("{target}: exists; give a new name");

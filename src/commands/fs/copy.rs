@@ -7,10 +7,10 @@ use indicatif::ProgressBar;
 use std::path::Path;
 
 /// Bytes that are read and written at once.
-pub const CHUNK: usize = 1 << 20;
+pub(crate) const CHUNK: usize = 1 << 20;
 
 #[derive(clap::Args, Debug)]
-pub struct CopyFlags {
+pub(crate) struct CopyFlags {
     /// Copy directories recursively
     #[arg(short, long, visible_short_alias = 'R')]
     recursive: bool,
@@ -27,7 +27,7 @@ pub struct CopyFlags {
 
 /// How files are copied.
 #[derive(Clone)]
-pub struct CopyCtx {
+pub(crate) struct CopyCtx {
     pub tree: Tree,
     pub io: Io,
     pub bar: ProgressBar,
@@ -38,7 +38,7 @@ pub struct CopyCtx {
 }
 
 impl CopyCtx {
-    pub fn new(tree: &Tree, flags: &CopyFlags) -> CopyCtx {
+    pub(crate) fn new(tree: &Tree, flags: &CopyFlags) -> CopyCtx {
         CopyCtx {
             tree: tree.clone(),
             io: Io::real(),
@@ -52,12 +52,12 @@ impl CopyCtx {
 }
 
 /// The temporary name of an incomplete copy in its destination directory.
-pub fn temp_name(random: u64) -> String {
+pub(crate) fn temp_name(random: u64) -> String {
     format!(".boomfs-copy-{random:016x}")
 }
 
 /// The last component of a local path, after resolving a trailing `..`. Fails for `/`.
-pub fn local_name(path: &Path) -> anyhow::Result<std::ffi::OsString> {
+pub(crate) fn local_name(path: &Path) -> anyhow::Result<std::ffi::OsString> {
     let name = match path.file_name() {
         Some(name) => Some(name.to_owned()),
         None => path.canonicalize()?.file_name().map(ToOwned::to_owned),

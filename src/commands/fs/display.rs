@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use std::fmt::Write;
 
 /// The name of a kind.
-pub fn kind(kind: Kind) -> &'static str {
+pub(crate) fn kind(kind: Kind) -> &'static str {
     match kind {
         Kind::File => "file",
         Kind::Dir => "dir",
@@ -18,7 +18,7 @@ pub fn kind(kind: Kind) -> &'static str {
 }
 
 /// As `ls -l` shows it: `drwxr-xr-x`.
-pub fn mode(of: Kind, mode: u32) -> String {
+pub(crate) fn mode(of: Kind, mode: u32) -> String {
     let mut text = String::from(match of {
         Kind::File => "-",
         Kind::Dir => "d",
@@ -44,7 +44,7 @@ pub fn mode(of: Kind, mode: u32) -> String {
 }
 
 /// Attributes as JSON. A name that is not UTF-8 also appears in hexadecimal.
-pub fn json(path: &[u8], attr: &Attr, target: Option<&[u8]>) -> Value {
+pub(crate) fn json(path: &[u8], attr: &Attr, target: Option<&[u8]>) -> Value {
     let mut object = Map::new();
     put_bytes(&mut object, "path", path);
     if let Some(target) = target {

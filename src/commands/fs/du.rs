@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashSet};
 
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
-pub struct Args {
+pub(crate) struct Args {
     /// Files and directories to measure
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<RemotePath>,
@@ -34,7 +34,7 @@ pub struct Args {
 }
 
 /// Prints disk usage.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     // As in du(1), a file with several hard links counts once.
     let mut seen = HashSet::new();

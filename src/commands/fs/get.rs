@@ -26,7 +26,7 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Sources in the cluster, then the local destination: an existing directory, a new name, or - for stdout
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
@@ -35,7 +35,7 @@ pub struct Args {
 }
 
 /// Copies from the cluster to the local filesystem.
-pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let Some((to, from)) = args.paths.split_last() else {
         return Err(usage("get requires a source and a destination"));
     };

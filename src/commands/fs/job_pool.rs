@@ -8,14 +8,17 @@ const MAX_JOBS: usize = 16;
 
 /// Runs jobs concurrently. A failed job is reported and does not stop the others.
 #[derive(Default)]
-pub struct JobPool {
+pub(crate) struct JobPool {
     jobs: JoinSet<anyhow::Result<()>>,
     tally: Tally,
 }
 
 impl JobPool {
     /// Starts a job once a slot is free.
-    pub async fn add(&mut self, job: impl Future<Output = anyhow::Result<()>> + Send + 'static) {
+    pub(crate) async fn add(
+        &mut self,
+        job: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+    ) {
         while self.jobs.len() >= MAX_JOBS {
             self.join_one().await;
         }
@@ -23,19 +26,19 @@ impl JobPool {
     }
 
     /// Records the result of an operation that did not run as a job, and returns its value.
-    pub fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
+    pub(crate) fn take<T>(&mut self, outcome: anyhow::Result<T>) -> Option<T> {
         self.tally.take(outcome)
     }
 
     /// Waits until all jobs so far are done.
-    pub async fn wait_idle(&mut self) {
+    pub(crate) async fn wait_idle(&mut self) {
         while !self.jobs.is_empty() {
             self.join_one().await;
         }
     }
 
     /// Waits for all jobs, and fails if any did.
-    pub async fn end(mut self) -> anyhow::Result<()> {
+    pub(crate) async fn end(mut self) -> anyhow::Result<()> {
         self.wait_idle().await;
         self.tally.end()
     }

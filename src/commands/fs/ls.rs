@@ -10,7 +10,7 @@ use std::io::IsTerminal;
 
 #[derive(clap::Args, Debug)]
 #[command(disable_help_flag = true)]
-pub struct Args {
+pub(crate) struct Args {
     /// Files and directories to list
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<RemotePath>,
@@ -38,7 +38,7 @@ pub struct Args {
 }
 
 /// Lists each path.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let _ = args.all;
     let mut tally = Tally::default();
     let headed = args.paths.len() > 1 || args.recursive;

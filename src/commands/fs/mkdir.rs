@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use boomfs_client::{Kind, errno};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Directories to create
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
@@ -21,7 +21,7 @@ pub struct Args {
 }
 
 /// Creates directories.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let default = 0o777 & !own_umask();
     let mut tally = Tally::default();
     for path in &args.paths {

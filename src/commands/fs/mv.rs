@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use boomfs_client::Kind;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Sources, then the destination: an existing directory or a new name
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<RemotePath>,
@@ -23,7 +23,7 @@ pub struct Args {
 }
 
 /// Renames each source.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let _ = args.force;
     let Some((to, from)) = args.paths.split_last() else {
         return Err(usage("mv requires a source and a destination"));

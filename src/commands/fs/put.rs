@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Local sources (- for stdin), then the destination in the cluster: an existing directory or a new name
     #[arg(value_name = "PATH", required = true, num_args = 2..)]
     paths: Vec<PathBuf>,
@@ -41,7 +41,7 @@ struct PendingDirectory {
 }
 
 /// Copies from the local filesystem into the cluster. Every completed file is synced.
-pub async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: Args) -> anyhow::Result<()> {
     let Some((to, from)) = args.paths.split_last() else {
         return Err(usage("put requires a source and a destination"));
     };

@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use boomfs_client::{At, Ino, Kind, errno};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Files and directories to remove
     #[arg(value_name = "PATH", required_unless_present = "force")]
     paths: Vec<RemotePath>,
@@ -27,7 +27,7 @@ pub struct Args {
 }
 
 /// Removes each path.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
         tally.take(remove(tree, args, path).await);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Data and parity parts, such as 6+3; `none` for replicas; or `inherit` to follow the parent directory
     #[arg(value_name = "CODE", value_parser = setting)]
     code: Setting,
@@ -104,7 +104,7 @@ impl fmt::Display for Progress {
 }
 
 /// Sets the code of each path.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let (mut tally, mut tops) = (Tally::default(), Vec::new());
     for path in &args.paths {
         tally.take(set(tree, args, path, &mut tops).await);

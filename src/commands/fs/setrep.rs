@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use boomfs_client::Kind;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Number of replicas; they are added or deleted in the background
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: u32,
@@ -21,7 +21,7 @@ pub struct Args {
 }
 
 /// Sets the replication factor of each path.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
         tally.take(set(tree, args, path).await);

@@ -10,7 +10,7 @@ use boomfs_client::{Answer, Attr, Kind, ReadOp};
 use serde_json::{Value, json};
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Files and directories to show
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<RemotePath>,
@@ -26,7 +26,7 @@ pub struct Args {
 }
 
 /// Prints the attributes of each path.
-pub async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(tree: &Tree, args: &Args) -> anyhow::Result<()> {
     let mut tally = Tally::default();
     for path in &args.paths {
         tally.take(one(tree, args, path).await);

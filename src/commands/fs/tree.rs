@@ -11,14 +11,14 @@ const PAGE: u32 = 1024;
 
 /// A client, and the identity that its requests carry.
 #[derive(Clone)]
-pub struct Tree {
+pub(crate) struct Tree {
     pub client: Client,
     pub caller: Caller,
 }
 
 impl Tree {
     /// Attributes of a path.
-    pub async fn lookup(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Attr> {
+    pub(crate) async fn lookup(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Attr> {
         self.client
             .lookup(&self.caller, &path.at(), follow)
             .await
@@ -26,7 +26,11 @@ impl Tree {
     }
 
     /// Attributes of a path, or `None` if it does not exist.
-    pub async fn find(&self, path: &RemotePath, follow: bool) -> anyhow::Result<Option<Attr>> {
+    pub(crate) async fn find(
+        &self,
+        path: &RemotePath,
+        follow: bool,
+    ) -> anyhow::Result<Option<Attr>> {
         match self.client.lookup(&self.caller, &path.at(), follow).await {
             Ok(attr) => Ok(Some(attr)),
             Err(why) if why.errno() == boomfs_client::errno::ENOENT => Ok(None),
@@ -35,14 +39,14 @@ impl Tree {
     }
 
     /// A page of a directory after a cookie, and whether it is the last.
-    pub async fn page(&self, ino: Ino, after: u64) -> anyhow::Result<(Vec<Entry>, bool)> {
+    pub(crate) async fn page(&self, ino: Ino, after: u64) -> anyhow::Result<(Vec<Entry>, bool)> {
         let (_, entries, end) = self.client.readdir(&self.caller, ino, after, PAGE).await?;
         let end = end || entries.is_empty();
         Ok((entries, end))
     }
 
     /// All names of a directory, sorted.
-    pub async fn entries(&self, ino: Ino) -> anyhow::Result<Vec<Entry>> {
+    pub(crate) async fn entries(&self, ino: Ino) -> anyhow::Result<Vec<Entry>> {
         let mut all: Vec<Entry> = Vec::new();
         loop {
             let after = all.last().map_or(0, |entry| entry.cookie);
@@ -57,7 +61,7 @@ impl Tree {
 }
 
 /// Addresses an inode.
-pub fn at(ino: Ino) -> At {
+pub(crate) fn at(ino: Ino) -> At {
     At {
         base: ino,
         path: Vec::new(),
@@ -65,7 +69,7 @@ pub fn at(ino: Ino) -> At {
 }
 
 /// Addresses a directory entry.
-pub fn below(directory: Ino, name: &[u8]) -> At {
+pub(crate) fn below(directory: Ino, name: &[u8]) -> At {
     At {
         base: directory,
         path: vec![name.to_vec()],
@@ -73,7 +77,7 @@ pub fn below(directory: Ino, name: &[u8]) -> At {
 }
 
 /// The umask of this process.
-pub fn own_umask() -> u32 {
+pub(crate) fn own_umask() -> u32 {
     // It can only be read by setting it; no other thread makes files yet.
     let mask = umask(Mode::empty());
     umask(mask);

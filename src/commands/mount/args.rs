@@ -13,7 +13,7 @@ use std::process::Command;
 
 #[derive(clap::Args, Clone, Debug)]
 #[command(args_override_self = true)] // mount(8) appends its command line to the options in /etc/fstab.
-pub struct Args {
+pub(crate) struct Args {
     /// Mount point; created if missing, but its parent must exist
     #[arg(value_name = "DIR")]
     pub(super) dir: PathBuf,
@@ -61,12 +61,12 @@ pub struct Args {
 
 impl Args {
     /// Whether the options include `remount`.
-    pub fn is_remount(&self) -> bool {
+    pub(crate) fn is_remount(&self) -> bool {
         mountpoint::is_remount(&self.options)
     }
 
     /// The mount point, if this process writes to the system log.
-    pub fn system_log_subject(&self) -> Option<&Path> {
+    pub(crate) fn system_log_subject(&self) -> Option<&Path> {
         self.syslog.then_some(self.dir.as_path())
     }
 
@@ -98,7 +98,7 @@ impl Args {
                 anyhow::ensure!(
                     !token.is_for_node(),
                     "the token is for a {}, not a client; create a client token with `boomfs token mount`",
-                    token.part
+                    token.role
                 );
                 command.env(token::VARIABLE, token.to_string());
             }

@@ -18,7 +18,7 @@ use std::time::Duration;
 const PARENT_GRACE: Duration = Duration::from_secs(45);
 
 /// Starts a background mount process and waits until it is ready or has failed.
-pub fn start(args: &Args, verbose: u8) -> anyhow::Result<()> {
+pub(crate) fn start(args: &Args, verbose: u8) -> anyhow::Result<()> {
     // Report invalid options and a stopped cluster before spawning.
     mountpoint::options(&args.options)?;
     let program = std::env::current_exe().context("cannot locate the boomfs executable")?;
@@ -83,7 +83,7 @@ pub fn start(args: &Args, verbose: u8) -> anyhow::Result<()> {
 }
 
 /// In the background process, tells the parent why it did not become ready.
-pub fn report_failure(error: &anyhow::Error) -> anyhow::Result<()> {
+pub(crate) fn report_failure(error: &anyhow::Error) -> anyhow::Result<()> {
     let kind = if error.downcast_ref::<Unreachable>().is_some() {
         "unreachable"
     } else {
@@ -94,7 +94,7 @@ pub fn report_failure(error: &anyhow::Error) -> anyhow::Result<()> {
 
 /// Detaches this process. That must follow the mount: until then, autofs blocks every process group except the one
 /// that it started.
-pub fn leave_terminal() -> anyhow::Result<()> {
+pub(crate) fn leave_terminal() -> anyhow::Result<()> {
     rustix::process::setsid().context("cannot detach from the terminal")?;
     Ok(())
 }

@@ -25,7 +25,7 @@ const MAX_MESSAGE: usize = 64 << 10;
 
 /// From the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Order {
+pub(crate) enum Order {
     /// Comes with the log of the kernel's names. The previous worker may still be running.
     Start {
         /// The directory of the journal, which all workers of one supervisor share.
@@ -45,7 +45,7 @@ pub enum Order {
 
 /// From the worker.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Report {
+pub(crate) enum Report {
     /// The worker can run with its options and terms.
     Checked {
         /// Its number in `/proc`, which may belong to another PID namespace.
@@ -73,42 +73,42 @@ pub enum Report {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Failure {
+pub(crate) struct Failure {
     code: u8,
     message: String,
 }
 
 impl Failure {
-    pub fn of(error: &anyhow::Error) -> Failure {
+    pub(crate) fn of(error: &anyhow::Error) -> Failure {
         Failure {
             code: errors::code(error),
             message: errors::line(error),
         }
     }
 
-    pub fn into_error(self) -> anyhow::Error {
+    pub(crate) fn into_error(self) -> anyhow::Error {
         errors::with_code(self.code, self.message)
     }
 }
 
 /// The socket has the type `SOCK_SEQPACKET`, for which tokio has no wrapper of its own.
-pub struct Channel(UnixDatagram);
+pub(crate) struct Channel(UnixDatagram);
 
 impl Channel {
     /// The supervisor's end, and the socket for [`Channel::new`] in the worker.
-    pub fn pair() -> io::Result<(Channel, OwnedFd)> {
+    pub(crate) fn pair() -> io::Result<(Channel, OwnedFd)> {
         let (family, kind) = (AddressFamily::UNIX, SocketType::SEQPACKET);
         let (ours, theirs) = socketpair(family, kind, SocketFlags::CLOEXEC, None)?;
         Ok((Channel::new(ours)?, theirs))
     }
 
-    pub fn new(socket: OwnedFd) -> io::Result<Channel> {
+    pub(crate) fn new(socket: OwnedFd) -> io::Result<Channel> {
         rustix::io::ioctl_fionbio(&socket, true)?;
         UnixDatagram::from_std(socket.into()).map(Channel)
     }
 
     /// Never blocks. It fails if the peer is gone, which [`Channel::receive`] shows too.
-    pub fn send(&self, message: &impl Serialize, file: Option<BorrowedFd<'_>>) {
+    pub(crate) fn send(&self, message: &impl Serialize, file: Option<BorrowedFd<'_>>) {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         if file.is_some() {
@@ -122,7 +122,7 @@ impl Channel {
     }
 
     /// The next message, or `None` at the end. Cancelling this loses nothing.
-    pub async fn receive<T: DeserializeOwned>(&self) -> Option<(T, Option<OwnedFd>)> {
+    pub(crate) async fn receive<T: DeserializeOwned>(&self) -> Option<(T, Option<OwnedFd>)> {
         loop {
             match self.0.async_io(Interest::READABLE, || read(&self.0)).await {
                 Ok((bytes, _)) if bytes.is_empty() => return None,

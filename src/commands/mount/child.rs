@@ -33,7 +33,7 @@ const CRASH_SIGNALS: [Signal; 7] = [
 
 /// Why a worker does not run any more.
 #[derive(Clone, Debug)]
-pub enum End {
+pub(crate) enum End {
     Exit(Option<Failure>),
     HandedOver,
     Panicked {
@@ -46,7 +46,7 @@ pub enum End {
 
 impl End {
     /// The error for a worker that was expected to go on.
-    pub fn into_error(self) -> anyhow::Error {
+    pub(crate) fn into_error(self) -> anyhow::Error {
         match self {
             End::Exit(Some(failure)) => failure.into_error(),
             End::Exit(None) | End::HandedOver => anyhow!("the worker has exited"),
@@ -57,7 +57,7 @@ impl End {
 }
 
 /// A worker process. Dropping this kills it.
-pub struct Worker {
+pub(crate) struct Worker {
     /// Taken when this is dropped.
     child: Option<Child>,
     channel: Channel,
@@ -74,7 +74,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn spawn(
+    pub(crate) fn spawn(
         mut command: Command,
         start: &Order,
         name_log: BorrowedFd<'_>,
@@ -96,14 +96,14 @@ impl Worker {
         })
     }
 
-    pub fn send(&mut self, order: &Order, file: Option<BorrowedFd<'_>>) {
+    pub(crate) fn send(&mut self, order: &Order, file: Option<BorrowedFd<'_>>) {
         self.has_served |= matches!(order, Order::Serve);
         self.channel.send(order, file);
     }
 
     /// The reply to the last order. An error, which repeats, means that the worker can no longer affect the mount, its
     /// files or the cluster. Cancelling this loses nothing.
-    pub async fn next(&mut self) -> Result<Report, End> {
+    pub(crate) async fn next(&mut self) -> Result<Report, End> {
         loop {
             tokio::select! {
                 biased;
@@ -127,12 +127,12 @@ impl Worker {
     }
 
     /// Like [`Worker::next`], for a worker that is starting.
-    pub async fn reply(&mut self) -> anyhow::Result<Report> {
+    pub(crate) async fn reply(&mut self) -> anyhow::Result<Report> {
         self.next().await.map_err(End::into_error)
     }
 
     /// Waits until the worker has ended.
-    pub async fn wait(&mut self) -> End {
+    pub(crate) async fn wait(&mut self) -> End {
         loop {
             if let Err(end) = self.next().await {
                 return end;
@@ -140,7 +140,7 @@ impl Worker {
         }
     }
 
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(child) = &mut self.child {
             // It may have exited.
             let _ = child.kill();

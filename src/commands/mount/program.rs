@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 const RUNNING: &str = "/proc/self/exe";
 
 /// A binary that can still be run after it was replaced or deleted. A crash must not switch to another release.
-pub struct Program {
+pub(crate) struct Program {
     path: PathBuf,
     _file: Option<OwnedFd>,
 }
 
 impl Program {
     /// The binary of this process. Without `/proc`, it is whatever `installed` leads to.
-    pub fn running(installed: &Path) -> anyhow::Result<Program> {
+    pub(crate) fn running(installed: &Path) -> anyhow::Result<Program> {
         Program::open(Path::new(RUNNING)).or_else(|_| Program::open(installed))
     }
 
-    pub fn open(path: &Path) -> anyhow::Result<Program> {
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Program> {
         let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .with_context(|| format!("cannot open {}", path.display()))?;
         let pinned = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
@@ -37,13 +37,13 @@ impl Program {
     }
 
     /// A path for `exec` in a child of this process.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 }
 
 /// The path that this process was started from. Symbolic links are kept, because an upgrade may change them.
-pub fn installed_path() -> anyhow::Result<PathBuf> {
+pub(crate) fn installed_path() -> anyhow::Result<PathBuf> {
     let name = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let candidates = match name.components().count() {
         1 => std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())

@@ -24,7 +24,7 @@ fn address(device: &str) -> io::Result<SocketAddr> {
 }
 
 /// Restarts the mount at `dir`, and waits until the new worker serves.
-pub fn request(dir: &Path, timeout: Duration) -> anyhow::Result<()> {
+pub(crate) fn request(dir: &Path, timeout: Duration) -> anyhow::Result<()> {
     let (device, owner) = boomfs_fuse_mount::identify(dir)?;
     let began = Instant::now();
     let outcome = loop {
@@ -67,10 +67,10 @@ fn ask(device: &str, owner: u32, timeout: Duration) -> anyhow::Result<bool> {
 }
 
 /// A `boomfs mount --restart` that waits for its answer.
-pub struct Requester(tokio::net::UnixStream);
+pub(crate) struct Requester(tokio::net::UnixStream);
 
 impl Requester {
-    pub fn answer(self, outcome: Result<(), &anyhow::Error>) {
+    pub(crate) fn answer(self, outcome: Result<(), &anyhow::Error>) {
         let line = match outcome {
             Ok(()) => "ok\n".to_owned(),
             Err(error) => format!("failed {}\n", errors::line(error)),
@@ -97,14 +97,14 @@ impl Requester {
 }
 
 /// The supervisor's socket.
-pub struct Requests {
+pub(crate) struct Requests {
     /// `None` if there is nothing to listen for.
     device: Option<String>,
     listener: Option<tokio::net::UnixListener>,
 }
 
 impl Requests {
-    pub fn new(device: Option<&str>) -> Requests {
+    pub(crate) fn new(device: Option<&str>) -> Requests {
         Requests {
             device: device.map(str::to_owned),
             listener: None,
@@ -112,12 +112,12 @@ impl Requests {
     }
 
     /// Leaves the name to a later mount that has the same device number.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         *self = Requests::new(None);
     }
 
     /// The next request of root or the mount's owner. Cancelling this loses nothing.
-    pub async fn next(&mut self) -> Requester {
+    pub(crate) async fn next(&mut self) -> Requester {
         let Some(device) = &self.device else {
             return std::future::pending().await;
         };

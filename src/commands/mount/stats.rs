@@ -13,7 +13,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints statistics every second until a signal arrives or stdout is closed.
-pub async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(path: &Path, as_json: bool) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
     let mut before = sample(path).await?;
     let mut text = match as_json {

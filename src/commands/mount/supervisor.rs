@@ -30,7 +30,7 @@ const STABLE: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Mounts, and returns when the mount has ended.
-pub async fn run(args: &Args, verbose: u8) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &Args, verbose: u8) -> anyhow::Result<()> {
     let mut signals = Signals::install()?;
     let options = mountpoint::options(&args.options)?;
     let path = mountpoint::prepare(&args.dir)?;

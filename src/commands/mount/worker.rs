@@ -25,7 +25,7 @@ const REPORT_NAMENODES: Duration = Duration::from_secs(1);
 const RETRY_HTTP: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(10)];
 
 /// Ties this process to its supervisor, and returns the socket to it. No other thread may be running.
-pub fn adopt() -> anyhow::Result<(Slot, OwnedFd)> {
+pub(crate) fn adopt() -> anyhow::Result<(Slot, OwnedFd)> {
     // A supervisor that has died already has closed the socket.
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // The binary was started through its descriptor, whose number became the name.
@@ -34,7 +34,7 @@ pub fn adopt() -> anyhow::Result<(Slot, OwnedFd)> {
 }
 
 /// Serves until the mount ends or is handed over. The supervisor reports errors.
-pub async fn run(args: &Args, slot: Slot, socket: OwnedFd) -> anyhow::Result<()> {
+pub(crate) async fn run(args: &Args, slot: Slot, socket: OwnedFd) -> anyhow::Result<()> {
     let channel =
         Arc::new(Channel::new(socket).context("a worker must be started by `boomfs mount`")?);
     exit_on_panic(channel.clone());

@@ -8,7 +8,7 @@ use overlog_analysis::order::{Roles, coordinate};
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// The Overlog program
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -51,7 +51,7 @@ fn close(text: &str) -> Result<(Option<String>, (String, String)), &'static str>
     Ok((message, (event.to_owned(), column.to_owned())))
 }
 
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut roles = Roles::default();
     (roles.producers, roles.closes) = (args.producers.clone(), args.close.clone());
     (roles.sequencer, roles.always_order) = (args.sequencer.clone(), args.order);

@@ -11,7 +11,7 @@ use serde_json::json;
 const BUFFERED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Overlog facts
     #[default]
     Facts,
@@ -22,7 +22,7 @@ pub enum Format {
 }
 
 #[derive(Default)]
-pub struct Printer {
+pub(crate) struct Printer {
     format: Format,
     /// The number of violated invariants so far.
     pub violations: usize,
@@ -33,14 +33,14 @@ pub struct Printer {
 }
 
 impl Printer {
-    pub fn new(format: Format) -> Printer {
+    pub(crate) fn new(format: Format) -> Printer {
         Printer {
             format,
             ..Printer::default()
         }
     }
 
-    pub fn print(&mut self, line: Line) {
+    pub(crate) fn print(&mut self, line: Line) {
         let text = match (&line, self.format) {
             (
                 Line::Row {
@@ -84,7 +84,7 @@ impl Printer {
     }
 
     /// Writes what is buffered. Fails if a line could not be printed.
-    pub fn flush(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
         self.write();
         self.failure.take().map_or(Ok(()), Err)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Options shared by `run`, `repl`, `ldfi` and `test`.
 #[derive(clap::Args, Debug)]
-pub struct Program {
+pub(crate) struct Program {
     /// Names of the simulated nodes [default: the locations of the facts, or one node]
     #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     nodes: Vec<String>,
@@ -28,7 +28,7 @@ fn facts(text: &str) -> Result<(String, PathBuf), String> {
 
 impl Program {
     /// Reads the files.
-    pub fn setup(&self, paths: &[PathBuf]) -> anyhow::Result<Setup> {
+    pub(crate) fn setup(&self, paths: &[PathBuf]) -> anyhow::Result<Setup> {
         let mut setup = Setup::default();
         setup.nodes = self
             .nodes

@@ -15,7 +15,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Overlog files and scripts to load first
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -32,7 +32,7 @@ const MORE_HELP: &str = "\\q                           Quit
 Anything else is a declaration, a rule or a fact, and ends with `;`. It holds from the first round.";
 
 /// Reads entries until the end of the input. Without a terminal, fails if any entry failed.
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut setup = args.program.setup(&args.files)?;
     let (limits, _progress) = args.resources.start();
     setup.limits = Some(limits);

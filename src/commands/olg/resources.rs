@@ -11,7 +11,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Options shared by `run` and `repl`.
 #[derive(clap::Args, Debug)]
-pub struct Resources {
+pub(crate) struct Resources {
     /// Threads that evaluate on-demand views
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     workers: u16,
@@ -32,7 +32,7 @@ fn positive() -> clap::builder::RangedU64ValueParser {
 
 impl Resources {
     /// The limits, and a guard. Long evaluations print their progress until it is dropped.
-    pub fn start(&self) -> (Limits, impl Sized) {
+    pub(crate) fn start(&self) -> (Limits, impl Sized) {
         let mut views = Settings::default();
         views.workers = self.workers.into();
         (views.max_iterations, views.max_rows) = (self.max_iterations, self.max_rows);

@@ -10,7 +10,7 @@ use overlog_analysis::script::MAX_ROUND;
 use std::path::PathBuf;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Overlog files and scripts that form one program, or Dedalus (.ded) files
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -42,7 +42,7 @@ pub struct Args {
 }
 
 /// Fails if the program is invalid or violates an invariant.
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut setup = args.program.setup(&args.files)?;
     setup.generated_code = Some(boomfs_namenode::rules::with_generated_code);
     let (limits, _progress) = args.resources.start();

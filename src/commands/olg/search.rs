@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Arguments of `boomfs olg ldfi` and `boomfs olg test`.
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// A program, its scripts and its specification: Overlog files, or Dedalus (.ded) files
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -129,7 +129,7 @@ impl Args {
 }
 
 /// Fails on a counterexample or a vacuous specification. A test also fails if a budget cuts a systematic search short.
-pub fn run(args: &Args, is_test: bool) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args, is_test: bool) -> anyhow::Result<()> {
     let settings = args.settings(is_test)?;
     let setup = args.program.setup(&args.files)?;
     let model = match args.confluent {

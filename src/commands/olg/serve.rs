@@ -41,7 +41,7 @@ const LAST_OUTPUT: Duration = Duration::from_secs(5);
 const MIN_PERIOD_NS: u64 = 1_000_000;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Overlog files, which form one program. Script lines are ignored.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -341,7 +341,7 @@ async fn start(args: &Args) -> anyhow::Result<Server> {
     Ok(server)
 }
 
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("cannot start threads")?;
     log::write_in_background();
     let served = runtime.block_on(async { start(args).await?.serve().await });

@@ -18,7 +18,7 @@ use std::time::Duration;
 const CONFIRM: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Its path, number or ID, as `boomfs partition list` shows them
     #[arg(value_name = "PARTITION")]
     wanted: OsString,

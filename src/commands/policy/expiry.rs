@@ -10,7 +10,7 @@ use std::fmt;
 
 const DEFAULT_INTERVAL_NS: u64 = 3_600_000_000_000;
 
-pub struct Add<'a> {
+pub(crate) struct Add<'a> {
     pub name: &'a str,
     pub text: &'a str,
     pub max_files: u64,
@@ -39,7 +39,7 @@ impl fmt::Display for Selected {
 }
 
 #[derive(Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     name: String,
     installed: bool,
     files: u64,
@@ -68,7 +68,7 @@ impl fmt::Display for Summary {
 
 impl Add<'_> {
     /// Runs the policy as a query. A dry run prints each file.
-    pub async fn check(&self, client: &Client) -> anyhow::Result<Summary> {
+    pub(crate) async fn check(&self, client: &Client) -> anyhow::Result<Summary> {
         let mut summary = Summary {
             name: self.name.to_owned(),
             installed: !self.dry_run,
@@ -89,7 +89,7 @@ impl Add<'_> {
         Ok(summary)
     }
 
-    pub async fn install(&self, client: &Client, summary: Summary) -> anyhow::Result<()> {
+    pub(crate) async fn install(&self, client: &Client, summary: Summary) -> anyhow::Result<()> {
         if !self.dry_run {
             let op = Op::SetExpiryPolicy {
                 name: self.name.to_owned(),

@@ -26,7 +26,7 @@ impl fmt::Display for Effect {
 }
 
 /// Returns the number of changes, which a dry run also prints.
-pub async fn check(
+pub(crate) async fn check(
     client: &Client,
     policy: Policy<'_>,
     dry_run: bool,

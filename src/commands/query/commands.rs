@@ -14,7 +14,7 @@ use boomfs_wire::text::literal;
 use clap::ValueEnum;
 
 /// The text of `\?`. Completion takes the command names from it.
-pub const HELP: &str = r"A query starts with ? and ends with ; for example: ? entry(Path, Size: Size), Size > 1MB;
+pub(crate) const HELP: &str = r"A query starts with ? and ends with ; for example: ? entry(Path, Size: Size), Size > 1MB;
 A rule or fact without ? defines a helper for later queries. Tab completes names. Ctrl-C cancels.
 
 \d                 list the stable relations and the materialized views
@@ -41,7 +41,7 @@ A rule or fact without ? defines a helper for later queries. Tab completes names
 
 impl Session<'_> {
     /// Runs a line that starts with a backslash.
-    pub async fn command(&mut self, line: &str) -> anyhow::Result<()> {
+    pub(crate) async fn command(&mut self, line: &str) -> anyhow::Result<()> {
         let line = line.trim_end_matches(';');
         let (name, argument) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         let argument = argument.trim();

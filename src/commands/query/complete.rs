@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 /// The names in the NameNode's catalog.
 #[derive(Default)]
-pub struct Schema {
+pub(crate) struct Schema {
     columns: BTreeMap<String, Vec<String>>,
     events: Vec<String>,
     functions: Vec<String>,
 }
 
 impl Schema {
-    pub async fn load(client: &Client) -> anyhow::Result<Schema> {
+    pub(crate) async fn load(client: &Client) -> anyhow::Result<Schema> {
         let mut schema = Schema::default();
         for row in fetch(client, "? r(R, P, C) :- sys_column(R, P, C);").await? {
             if let Ok([relation, _, column]) = <[String; 3]>::try_from(row) {
@@ -28,12 +28,12 @@ impl Schema {
         Ok(schema)
     }
 
-    pub fn has_relation(&self, name: &str) -> bool {
+    pub(crate) fn has_relation(&self, name: &str) -> bool {
         self.columns.contains_key(name)
     }
 
     /// Where the word at the end of `line` starts, and its completions.
-    pub fn complete(&self, line: &str) -> (usize, Vec<String>) {
+    pub(crate) fn complete(&self, line: &str) -> (usize, Vec<String>) {
         let before = line.trim_end_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
         let word = line.strip_prefix(before).unwrap_or_default();
         let relations = self.columns.keys().map(String::as_str);

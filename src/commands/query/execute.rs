@@ -24,11 +24,11 @@ const PROOFS: u64 = 10;
 /// Ends the command successfully: the user quit, or stdout has no reader.
 #[derive(Debug, thiserror::Error)]
 #[error("quit")]
-pub struct Quit;
+pub(crate) struct Quit;
 
 /// How to run a query and print it.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub(crate) struct Options {
     pub mode: QueryMode,
     pub format: Format,
     pub human: bool,
@@ -61,7 +61,7 @@ async fn facts(client: &Client, text: &str, options: &Options) -> String {
 }
 
 /// Runs a query and prints its result. Dropping the future cancels the query.
-pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Result<()> {
     let proves = matches!(options.mode, QueryMode::Why | QueryMode::WhyNot);
     let mut request = QueryRequest::new(facts(client, text, options).await + text);
     request.mode = options.mode;
@@ -82,7 +82,7 @@ pub async fn run(client: &Client, text: &str, options: &Options) -> anyhow::Resu
 }
 
 /// Runs a query with a small result for the tool's own use. Returns the text of each value, with the rows sorted.
-pub async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String>>> {
+pub(crate) async fn fetch(client: &Client, text: &str) -> anyhow::Result<Vec<Vec<String>>> {
     let mut request = QueryRequest::new(text);
     request.order = vec![("1".to_owned(), false)];
     request.flush = false;
@@ -96,7 +96,7 @@ fn print_warning(warning: String) {
 }
 
 /// A client for the catalog, which is the same in every partition.
-pub async fn any_partition(client: &Client) -> anyhow::Result<Client> {
+pub(crate) async fn any_partition(client: &Client) -> anyhow::Result<Client> {
     let first = client.scope().await?.into_iter().next();
     Ok(first.map_or_else(|| client.clone(), |(_, first)| first))
 }
@@ -132,14 +132,14 @@ async fn next(stream: &mut Pages) -> anyhow::Result<Option<QueryPage>> {
 }
 
 /// Writes to stdout, and then yields so that Ctrl-C is noticed.
-pub async fn print(text: &str) -> anyhow::Result<()> {
+pub(crate) async fn print(text: &str) -> anyhow::Result<()> {
     anyhow::ensure!(output::to_reader(text.as_bytes())?, Quit);
     tokio::task::yield_now().await;
     Ok(())
 }
 
 /// Prints lines without their control characters.
-pub async fn print_lines(lines: &[String]) -> anyhow::Result<()> {
+pub(crate) async fn print_lines(lines: &[String]) -> anyhow::Result<()> {
     print(
         &lines
             .iter()

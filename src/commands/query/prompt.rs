@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const HISTORY_ENTRIES: usize = 1000;
 
 /// Reads and runs entries until the user quits.
-pub async fn run(session: &mut Session<'_>) -> anyhow::Result<()> {
+pub(crate) async fn run(session: &mut Session<'_>) -> anyhow::Result<()> {
     session.interactive = true;
     let config = Config::builder()
         .max_history_size(HISTORY_ENTRIES)?
@@ -111,7 +111,7 @@ impl Validator for Schema {
 }
 
 /// Shown on an empty continuation line.
-pub struct Unfinished;
+pub(crate) struct Unfinished;
 
 impl Hint for Unfinished {
     fn display(&self) -> &str {

@@ -40,7 +40,7 @@ impl<'a> Step<'a> {
 }
 
 /// The lines of the drawing. The text of a rule appears at its first use only.
-pub fn tree(rows: &[Vec<String>]) -> anyhow::Result<Vec<String>> {
+pub(crate) fn tree(rows: &[Vec<String>]) -> anyhow::Result<Vec<String>> {
     let steps: Option<Vec<Step>> = rows.iter().map(|row| Step::parse(row)).collect();
     let mut steps = steps.context("the NameNode sent a malformed proof")?;
     if steps.is_empty() {

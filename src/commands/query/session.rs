@@ -11,7 +11,7 @@ use std::time::Instant;
 const MAX_PADDED: usize = 64 << 10;
 
 /// A connection with its settings.
-pub struct Session<'a> {
+pub(crate) struct Session<'a> {
     pub client: &'a Client,
     pub options: Options,
     pub timing: bool,
@@ -23,7 +23,7 @@ pub struct Session<'a> {
 }
 
 /// Whether a line is a backslash command.
-pub fn is_command(line: &str) -> bool {
+pub(crate) fn is_command(line: &str) -> bool {
     line.trim_start().starts_with('\\')
 }
 
@@ -34,7 +34,7 @@ fn pad(helpers: &mut String, skipped: &str) {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(client: &'a Client, options: Options) -> Session<'a> {
+    pub(crate) fn new(client: &'a Client, options: Options) -> Session<'a> {
         Session {
             client,
             options,
@@ -46,7 +46,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs the command line's query, which is a script only if it has commands or several queries.
-    pub async fn argument(&mut self, text: &str) -> anyhow::Result<()> {
+    pub(crate) async fn argument(&mut self, text: &str) -> anyhow::Result<()> {
         let queries = statements(text)
             .into_iter()
             .filter(|s| s.kind == StatementKind::Query);
@@ -57,7 +57,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs statements and commands until one fails.
-    pub async fn script(&mut self, text: &str) -> anyhow::Result<()> {
+    pub(crate) async fn script(&mut self, text: &str) -> anyhow::Result<()> {
         let mut pending = String::new();
         for line in text.split_inclusive('\n') {
             if is_command(line) {
@@ -112,7 +112,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs one query, whose text includes its helpers.
-    pub async fn query(&mut self, text: String, mode: QueryMode) -> anyhow::Result<()> {
+    pub(crate) async fn query(&mut self, text: String, mode: QueryMode) -> anyhow::Result<()> {
         let options = Options {
             mode,
             ..self.options.clone()

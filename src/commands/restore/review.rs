@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// The subcommands of `boomfs restore`.
 #[derive(clap::Subcommand, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// List the files that changed after the backup, and count the newer blocks that are being kept
     Status {
         /// Print one JSON object per changed file, and then one with the totals
@@ -70,7 +70,7 @@ struct Totals {
     is_adopting: bool,
 }
 
-pub async fn run(command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     let (client, outcome) = match command {
         Command::Status { json, cluster } => {
             let client = connection::observe(&cluster, "restore", false).await?;

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 #[derive(clap::Args, Debug)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     /// List only the snapshots of this directory
     dir: Option<RemotePath>,
     /// Print one JSON object per snapshot
@@ -19,7 +19,7 @@ pub struct ListArgs {
 }
 
 #[derive(clap::Args, Debug)]
-pub struct DiffArgs {
+pub(crate) struct DiffArgs {
     /// Directory in the cluster
     dir: RemotePath,
     /// Name of the older snapshot
@@ -34,7 +34,7 @@ pub struct DiffArgs {
     json: bool,
 }
 
-pub async fn list(client: &Client, args: &ListArgs) -> anyhow::Result<()> {
+pub(crate) async fn list(client: &Client, args: &ListArgs) -> anyhow::Result<()> {
     let mut filter = String::new();
     if let Some(dir) = &args.dir {
         filter = format!(", Dir == {}", directory(client, dir).await?.1);
@@ -81,7 +81,7 @@ pub async fn list(client: &Client, args: &ListArgs) -> anyhow::Result<()> {
     })
 }
 
-pub async fn diff(client: &Client, args: &DiffArgs) -> anyhow::Result<()> {
+pub(crate) async fn diff(client: &Client, args: &DiffArgs) -> anyhow::Result<()> {
     let (partition, from) = find(client, &args.dir, args.from.as_bytes()).await?;
     let to = match &args.to {
         Some(name) => find(client, &args.dir, name.as_bytes()).await?.1,

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// File or directory to restore: the directory of the snapshot, or a path below it
     path: RemotePath,
     /// Name of the snapshot
@@ -34,7 +34,7 @@ fn shown(bytes: &[u8]) -> String {
     output::plain(&String::from_utf8_lossy(bytes))
 }
 
-pub async fn run(client: &Client, caller: &Caller, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, caller: &Caller, args: &Args) -> anyhow::Result<()> {
     let (remote, path) = (
         &Remote {
             client: client.clone(),

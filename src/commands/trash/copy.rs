@@ -54,7 +54,7 @@ enum Source {
 }
 
 /// The copies of one restore.
-pub struct Copier {
+pub(crate) struct Copier {
     client: Client,
     /// The partition of each top directory, whose inode number is one of the root partition.
     tops: HashMap<Ino, u32>,
@@ -62,7 +62,7 @@ pub struct Copier {
 }
 
 impl Copier {
-    pub async fn new(client: &Client) -> anyhow::Result<Copier> {
+    pub(crate) async fn new(client: &Client) -> anyhow::Result<Copier> {
         let partitions = client.partitions().await?;
         Ok(Copier {
             client: client.clone(),
@@ -75,13 +75,13 @@ impl Copier {
     }
 
     /// Whether the directory is in another partition than the deleted inode.
-    pub fn is_needed(&self, deleted: Ino, directory: Ino) -> bool {
+    pub(crate) fn is_needed(&self, deleted: Ino, directory: Ino) -> bool {
         let top = self.tops.get(&directory).copied();
         top.unwrap_or(directory.partition()) != deleted.partition()
     }
 
     /// Prepares the copy of an entry to a name in a directory. Copies can then run concurrently.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         &mut self,
         caller: Caller,
         entry: &DeletedEntry,
@@ -115,7 +115,7 @@ impl Copier {
 }
 
 /// The copy of one entry.
-pub struct Transfer {
+pub(crate) struct Transfer {
     target: Target,
     source: Source,
     settings: Vec<Setting>,
@@ -123,7 +123,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// Fails like [`Client::undelete`]: an error that concerns only this entry is a refusal.
-    pub async fn run(self) -> Result<Attr, Error> {
+    pub(crate) async fn run(self) -> Result<Attr, Error> {
         let Transfer {
             target,
             source,

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 const WINDOW: usize = 128;
 
 #[derive(clap::Args, Debug)]
-pub struct Args {
+pub(crate) struct Args {
     /// Path in the cluster. For a directory, everything deleted below it is restored; existing files are kept
     path: RemotePath,
     /// Restore to this path instead of the original one
@@ -40,7 +40,7 @@ pub struct Args {
     pub cluster: ClusterOptions,
 }
 
-pub async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, args: &Args) -> anyhow::Result<()> {
     let path = &args.path;
     let related = |variable| {
         let prefix = prefix(path);

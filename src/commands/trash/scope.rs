@@ -6,7 +6,7 @@ use boomfs_client::Client;
 use boomfs_wire::text;
 
 /// The path with a trailing slash, as an Overlog string.
-pub fn prefix(path: &RemotePath) -> String {
+pub(crate) fn prefix(path: &RemotePath) -> String {
     let mut bytes = path.bytes();
     if path.name().is_some() {
         bytes.push(b'/');
@@ -16,7 +16,7 @@ pub fn prefix(path: &RemotePath) -> String {
 
 /// The partitions whose trash can have entries at or below a path. The root partition keeps those that were deleted
 /// before a directory became a partition.
-pub async fn partitions_with_entries(
+pub(crate) async fn partitions_with_entries(
     client: &Client,
     path: &RemotePath,
 ) -> anyhow::Result<Vec<Client>> {

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 /// A deleted name.
 #[derive(Debug, Deserialize)]
-pub struct DeletedEntry {
+pub(crate) struct DeletedEntry {
     /// Escaped as in query results.
     pub path: String,
     pub ino: Ino,
@@ -21,14 +21,14 @@ pub struct DeletedEntry {
 }
 
 impl DeletedEntry {
-    pub fn depth(&self) -> usize {
+    pub(crate) fn depth(&self) -> usize {
         self.path.matches('/').count()
     }
 }
 
 /// Chooses one version of each path, and sorts them by depth. `entries` are at, below or above the requested path, which
 /// has `depth` components. The contents of a directory that was deleted several times come only from the chosen version.
-pub fn select(
+pub(crate) fn select(
     mut entries: Vec<DeletedEntry>,
     depth: usize,
     id: Option<u64>,

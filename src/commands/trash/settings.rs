@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Setting {
+pub(crate) enum Setting {
     Quota(u64, u64),
     Erasure(u32, u32),
     Snapshottable([u8; 0]),
@@ -16,7 +16,7 @@ pub enum Setting {
 }
 
 /// The trash gives a quota back only once, so that comes from `trashed_directory`.
-pub async fn read(partition: &Client, ino: Ino) -> anyhow::Result<Vec<Setting>> {
+pub(crate) async fn read(partition: &Client, ino: Ino) -> anyhow::Result<Vec<Setting>> {
     let query = format!("? r(Kind, Value) :- last_setting({ino}, Kind, Value), Kind != \"quota\";");
     let parse = |(kind, value): (String, Value)| {
         let setting = serde_json::from_value(json!({ &kind: value }));
@@ -27,7 +27,7 @@ pub async fn read(partition: &Client, ino: Ino) -> anyhow::Result<Vec<Setting>> 
 }
 
 /// Only root gets other settings than the erasure code.
-pub async fn apply(
+pub(crate) async fn apply(
     client: &Client,
     caller: &Caller,
     ino: Ino,

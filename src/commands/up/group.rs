@@ -21,21 +21,21 @@ use std::path::{Path, PathBuf};
 const MAX_PARTITIONS: usize = 1000;
 
 /// The running NameNodes of a further partition.
-pub struct Group {
+pub(crate) struct Group {
     dir: DataDir,
     pub namenodes: Vec<Server>,
 }
 
 /// What a group of NameNodes is for.
 #[derive(Clone, Copy)]
-pub enum Role<'a> {
+pub(crate) enum Role<'a> {
     /// The root partition, with the settings of a new cluster.
     Root(BootstrapSettings),
     /// A further partition, with the addresses of the root partition.
     Partition(&'a [String]),
 }
 
-pub fn addresses(namenodes: &[Server]) -> Vec<String> {
+pub(crate) fn addresses(namenodes: &[Server]) -> Vec<String> {
     namenodes
         .iter()
         .map(|server| server.addr().to_owned())
@@ -43,7 +43,11 @@ pub fn addresses(namenodes: &[Server]) -> Vec<String> {
 }
 
 /// Makes each NameNode a voting member of its group, unless it is one.
-pub async fn add_members(io: &Io, client: &Client, namenodes: &[Server]) -> anyhow::Result<()> {
+pub(crate) async fn add_members(
+    io: &Io,
+    client: &Client,
+    namenodes: &[Server],
+) -> anyhow::Result<()> {
     for namenode in namenodes {
         members::add(
             io,
@@ -59,7 +63,7 @@ pub async fn add_members(io: &Io, client: &Client, namenodes: &[Server]) -> anyh
 }
 
 /// Starts groups of NameNodes with the options of `boomfs up`.
-pub struct Starter<'a> {
+pub(crate) struct Starter<'a> {
     pub namenodes: Option<u32>,
     pub partitions: &'a [RemotePath],
     pub queries: QueryFlags,
@@ -69,7 +73,7 @@ pub struct Starter<'a> {
 
 impl Starter<'_> {
     /// Starts the NameNodes in `dir`, and formats the first if it is new. Returns the credentials of the last.
-    pub async fn namenodes(
+    pub(crate) async fn namenodes(
         &self,
         dir: &DataDir,
         role: Role<'_>,
@@ -151,7 +155,7 @@ impl Starter<'_> {
     }
 
     /// Starts the further partitions in the data directory.
-    pub async fn stored_groups(
+    pub(crate) async fn stored_groups(
         &self,
         io: &Io,
         dir: &DataDir,
@@ -166,7 +170,7 @@ impl Starter<'_> {
 
     /// Adds the partitions of `--partition`, and waits until all partitions serve. `io` has an administrator's
     /// certificate.
-    pub async fn partitions(
+    pub(crate) async fn partitions(
         &self,
         io: &Io,
         dir: &DataDir,

@@ -30,7 +30,7 @@ impl SimulatedMount {
             ..Config::new(namenodes, &host)
         };
         let client = Client::connect(world.node(&host), config).await?;
-        client.borrow_directories();
+        client.delegate_new();
         if delegate_all {
             client.delegate_all();
         }

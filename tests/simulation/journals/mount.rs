@@ -40,7 +40,7 @@ impl Worker {
         } else {
             Client::connect(io, config).await?
         };
-        client.borrow_directories();
+        client.delegate_new();
         let writers = BTreeMap::new();
         Ok(Worker { client, writers })
     }

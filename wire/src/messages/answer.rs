@@ -69,7 +69,7 @@ pub enum Answer {
         attr: Attr,
     },
     /// A new directory for which the requested delegation was declined.
-    Unlent(Attr),
+    Undelegated(Attr),
     /// A position in a directory.
     Cookie(u64),
     /// A page of a directory in name order.

@@ -26,7 +26,7 @@ pub enum Op {
         ino: Ino,
         /// Requests a delegation, under which the client completes operations locally until another client needs
         /// access.
-        lend: bool,
+        delegate: bool,
     },
     /// Makes a file, pipe, socket or device node. Answer: [`Answer::Attr`].
     Create {
@@ -221,7 +221,7 @@ pub enum Op {
         /// The token's SHA-256 in hexadecimal. NameNodes never store the token itself.
         digest: String,
         /// The role of the certificate; see [`role`].
-        part: String,
+        role: String,
         /// The token's lifetime in ns.
         life_ns: u64,
         /// The certificate's restrictions, if any.

@@ -56,11 +56,11 @@ pub enum Peer {
         to: u64,
     },
     /// A certificate request. Answered by [`FromNameNode::Admitted`], after which the connection closes.
-    Newcomer {
+    Enrolling {
         /// The join token, unless an existing certificate authorizes the request.
         token: Vec<u8>,
         /// The requested role; see [`role`](super::role).
-        part: String,
+        role: String,
         /// The requested certificate ID. For a NameNode or DataNode, this is its nonce.
         number: u64,
         /// Its public key (Ed25519).

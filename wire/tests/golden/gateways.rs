@@ -3,7 +3,7 @@
 use super::*;
 use boomfs_wire::{Account, Credential, CredentialSecrets, GatewayInfo, NameOrId};
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (ino, text) = (Ino(5), || "c".to_owned());
     let identity = Caller {
         uid: 1,

@@ -3,7 +3,7 @@
 use super::*;
 use boomfs_wire::{Account, Blob, FileRange, Proxy};
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let text = |text: &str| text.to_owned();
     let at = |name: &str| At {
         base: Ino(3),

@@ -3,7 +3,7 @@
 use super::*;
 use boomfs_wire::Impairment;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let bytes = || Blob(vec![1, 2]);
     let vitals = ToNameNode::Vitals {
         disk_wait_ns: 1,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (ino, block, generation) = (Ino(5), BlockId(6), Generation(2));
     book.op(
         "rename_whiteout",

@@ -3,7 +3,7 @@
 use super::*;
 use boomfs_wire::{BlockPosition, Reclaimed};
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let op = Op::ReclaimSession {
         session: SessionId(1),
         nonce: 9,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (ino, needed) = (Ino(7), 4096);
     book.op("reserve_space", Op::ReserveSpace { ino, needed });
     book.op("adopt_inode", Op::AdoptInode { ino });

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     book.add("watch_namenodes", &ToNameNode::WatchNameNodes);
     book.add(
         "from_namenode.namenodes",

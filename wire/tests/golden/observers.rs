@@ -5,7 +5,7 @@ use boomfs_wire::{
     FromObserver, ObserverInfo, QueryMode, QueryPage, QueryRequest, ToObserver, ViewReport, errno,
 };
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let name = || "v".to_owned();
     let observer = || ObserverInfo {
         id: 7,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (cluster, namenodes) = (ClusterId(8), || vec!["h:1".to_owned()]);
     let at = || At {
         base: Ino(5),

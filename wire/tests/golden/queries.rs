@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     use QueryMode::{Changes, Explain, Rows, Watch, Why, WhyNot};
     let (req, credit) = (9, 4096);
     for mode in [Rows, Watch, Changes, Explain, Why, WhyNot] {

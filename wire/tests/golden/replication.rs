@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (node, name) = (NodeId(4), || "p".to_owned());
     book.op("drain_datanode", Op::DrainDataNode { node });
     book.op(

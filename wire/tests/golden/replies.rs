@@ -65,7 +65,7 @@ pub(super) fn from_name_node(book: &mut Book) {
         },
     );
     book.answer("block", Answer::Block(located()));
-    book.answer("unlent", Answer::Unlent(attr(Kind::Dir)));
+    book.answer("undelegated", Answer::Undelegated(attr(Kind::Dir)));
     book.answer("made", Answer::Made(attr(Kind::File), located()));
     book.answer(
         "blocks",

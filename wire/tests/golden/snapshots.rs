@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub fn messages(book: &mut Book) {
+pub(crate) fn messages(book: &mut Book) {
     let (dir, ino, name) = (Ino(1), Ino(2), || b"a".to_vec());
     let create = Op::CreateSnapshot {
         dir,

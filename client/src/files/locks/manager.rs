@@ -57,11 +57,11 @@ pub struct LockHolders {
 pub type IsMapped = Box<dyn Fn(u32, Ino) -> bool + Send + Sync>;
 
 /// Writes the pages that programs have changed through shared mappings.
-pub type WriteMappedPages = Box<dyn Fn() -> boomfs_io::Boxed<'static, ()> + Send + Sync>;
+pub(crate) type WriteMappedPages = Box<dyn Fn() -> boomfs_io::Boxed<'static, ()> + Send + Sync>;
 
 /// What the locks in all partitions of a client share.
 #[derive(Default)]
-pub struct SharedLockState {
+pub(crate) struct SharedLockState {
     /// The open files and background closes of each partition.
     partitions: Mutex<Vec<(Arc<FileTable>, Arc<BackgroundCloses>)>>,
     pub is_mapped: OnceLock<IsMapped>,
@@ -75,7 +75,7 @@ fn locks_cover(locks: &[FileLock], state: &LockState) -> bool {
     !locks.is_empty() && (state.delegated || state.published == locks)
 }
 
-pub struct Locks {
+pub(crate) struct Locks {
     meta: Arc<Metadata>,
     blocks: Arc<Blocks>,
     /// Files that are locked or were locked recently.
@@ -84,7 +84,7 @@ pub struct Locks {
 }
 
 impl Locks {
-    pub fn new(
+    pub(crate) fn new(
         blocks: Arc<Blocks>,
         table: Arc<FileTable>,
         closings: Arc<BackgroundCloses>,
@@ -100,7 +100,7 @@ impl Locks {
     }
 
     /// Takes over the locks in the journal, or with `release` only the duty to release them.
-    pub fn inherit(&self, release: bool) {
+    pub(crate) fn inherit(&self, release: bool) {
         let epoch = self.meta.session.epoch();
         for (ino, (locks, is_lost)) in self.meta.journal.read(|saved| saved.locks.clone()) {
             let mut state = LockState {
@@ -139,7 +139,7 @@ impl Locks {
         self.meta.journal.record(Change::Locks(ino, Some(locks)));
     }
 
-    pub fn holders(&self) -> Vec<LockHolders> {
+    pub(crate) fn holders(&self) -> Vec<LockHolders> {
         let files = self.files.lock();
         let held = files.iter().filter_map(|(ino, file)| {
             let holders = file.holders.lock();
@@ -175,7 +175,7 @@ impl Locks {
         found.await.unwrap_or(true)
     }
 
-    pub async fn write_mapped_pages(&self) {
+    pub(crate) async fn write_mapped_pages(&self) {
         if let Some(write) = self.shared.write_mapped_pages.get() {
             write().await;
         }
@@ -194,14 +194,14 @@ impl Locks {
     }
 
     /// Wakes local waiters after another client changed its locks.
-    pub fn changed_elsewhere(&self, ino: Ino) {
+    pub(crate) fn changed_elsewhere(&self, ino: Ino) {
         if let Some(file) = self.known(ino) {
             file.freed.notify_waiters();
         }
     }
 
     /// Cancellation takes effect only between attempts, so a canceled call never holds the lock.
-    pub async fn acquire(
+    pub(crate) async fn acquire(
         &self,
         ino: Ino,
         handle: Option<u64>,
@@ -373,7 +373,7 @@ impl Locks {
         Ok((taken, others, attr))
     }
 
-    pub async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
+    pub(crate) async fn unlock(&self, ino: Ino, owner: u64, first: u64, last: u64) {
         let Some(file) = self.known(ino) else {
             return;
         };
@@ -386,7 +386,7 @@ impl Locks {
         self.publish_unlock(&file, state, ino).await;
     }
 
-    pub async fn unlock_handle(&self, ino: Ino, handle: u64) {
+    pub(crate) async fn unlock_handle(&self, ino: Ino, handle: u64) {
         let file = self.known(ino);
         let Some(file) = file.filter(|file| file.holders.lock().handles.contains(&handle)) else {
             return;
@@ -398,7 +398,7 @@ impl Locks {
         self.publish_unlock(&file, state, ino).await;
     }
 
-    pub fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
+    pub(crate) fn handle_has_locks(&self, ino: Ino, handle: u64) -> bool {
         let file = self.known(ino);
         file.is_some_and(|file| file.holders.lock().handles.contains(&handle))
     }
@@ -465,7 +465,7 @@ impl Locks {
         }
     }
 
-    pub async fn conflicting_lock(
+    pub(crate) async fn conflicting_lock(
         &self,
         ino: Ino,
         owner: u64,
@@ -484,16 +484,16 @@ impl Locks {
         Ok(other.map(|lock| HeldLock { by, lock }))
     }
 
-    pub fn last_grant(&self, ino: Ino) -> u64 {
+    pub(crate) fn last_grant(&self, ino: Ino) -> u64 {
         self.known(ino).map_or(0, |file| *file.grant.lock())
     }
 
-    pub fn has_locks(&self, ino: Ino, owner: u64) -> bool {
+    pub(crate) fn has_locks(&self, ino: Ino, owner: u64) -> bool {
         let file = self.known(ino);
         file.is_some_and(|file| file.holders.lock().owners.contains(&owner))
     }
 
-    pub fn check_locks(&self, ino: Ino) -> Result<(), Error> {
+    pub(crate) fn check_locks(&self, ino: Ino) -> Result<(), Error> {
         let Some(file) = self.known(ino) else {
             return Ok(());
         };
@@ -506,7 +506,7 @@ impl Locks {
     }
 
     /// Returns a file's lock delegation because another client wants a lock.
-    pub async fn recall(&self, ino: Ino) {
+    pub(crate) async fn recall(&self, ino: Ino) {
         let Some(file) = self.known(ino) else {
             return;
         };
@@ -531,7 +531,7 @@ impl Locks {
     }
 
     /// Returns idle lock delegations, repeats unconfirmed updates and drops unused state.
-    pub async fn maintain(self: Arc<Self>) {
+    pub(crate) async fn maintain(self: Arc<Self>) {
         let files: Vec<_> = {
             let mut files = self.files.lock();
             files.retain(|ino, file| {

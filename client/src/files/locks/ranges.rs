@@ -30,44 +30,44 @@ fn touch(a: &FileLock, b: &FileLock) -> bool {
 }
 
 /// Whether two locks of different owners conflict.
-pub fn exclude(a: &FileLock, b: &FileLock) -> bool {
+pub(crate) fn exclude(a: &FileLock, b: &FileLock) -> bool {
     overlap(a, b) && (a.exclusive || b.exclusive)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Table(Vec<HeldLock>);
+pub(crate) struct Table(Vec<HeldLock>);
 
 impl Table {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn has(&self, owner: u64) -> bool {
+    pub(crate) fn has(&self, owner: u64) -> bool {
         self.0.iter().any(|held| held.by.owner == owner)
     }
 
-    pub fn owners(&self) -> BTreeSet<u64> {
+    pub(crate) fn owners(&self) -> BTreeSet<u64> {
         self.0.iter().map(|held| held.by.owner).collect()
     }
 
-    pub fn pids(&self) -> BTreeSet<u32> {
+    pub(crate) fn pids(&self) -> BTreeSet<u32> {
         self.0.iter().map(|held| held.by.pid).collect()
     }
 
     /// Finds a conflicting lock of another owner.
-    pub fn conflict(&self, owner: u64, lock: &FileLock) -> Option<HeldLock> {
+    pub(crate) fn conflict(&self, owner: u64, lock: &FileLock) -> Option<HeldLock> {
         let others = self.0.iter().filter(|held| held.by.owner != owner);
         others.copied().find(|held| exclude(&held.lock, lock))
     }
 
     /// Whether `lock` turns part of the owner's exclusive lock into a shared one.
-    pub fn downgrades(&self, owner: u64, lock: &FileLock) -> bool {
+    pub(crate) fn downgrades(&self, owner: u64, lock: &FileLock) -> bool {
         let mut own = self.0.iter().filter(|held| held.by.owner == owner);
         !lock.exclusive && own.any(|held| exclude(&held.lock, lock))
     }
 
     /// Replaces the owner's locks in the range, merging adjacent locks of the same mode.
-    pub fn lock(&mut self, by: LockOwner, lock: FileLock) {
+    pub(crate) fn lock(&mut self, by: LockOwner, lock: FileLock) {
         let mut new = lock;
         self.0.retain(|held| {
             let joins = held.by.owner == by.owner
@@ -84,7 +84,7 @@ impl Table {
     }
 
     /// Releases the owner's locks on `first..=last`.
-    pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
+    pub(crate) fn unlock(&mut self, owner: u64, first: u64, last: u64) {
         let cut = |held: HeldLock| {
             let FileLock {
                 first: from,
@@ -111,7 +111,7 @@ impl Table {
     }
 
     /// The union of all owners' locks, sorted by offset.
-    pub fn summary(&self) -> Vec<FileLock> {
+    pub(crate) fn summary(&self) -> Vec<FileLock> {
         let mut locks: Vec<FileLock> = self.0.iter().map(|held| held.lock).collect();
         locks.sort_unstable_by_key(|lock| (lock.first, lock.last));
         let mut all: Vec<FileLock> = Vec::with_capacity(locks.len());
@@ -129,17 +129,17 @@ impl Table {
 
 /// For each open file handle, the ranges that were most recently locked through it.
 #[derive(Debug, Default)]
-pub struct Origins(BTreeMap<u64, Table>);
+pub(crate) struct Origins(BTreeMap<u64, Table>);
 
 impl Origins {
     /// Each lock with its handle.
-    pub fn all(&self) -> impl Iterator<Item = (u64, HeldLock)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u64, HeldLock)> {
         let tables = self.0.iter();
         tables.flat_map(|(handle, table)| table.0.iter().map(|held| (*handle, *held)))
     }
 
     /// Records a lock; `None` if it belongs to no handle.
-    pub fn lock(&mut self, handle: Option<u64>, by: LockOwner, lock: FileLock) {
+    pub(crate) fn lock(&mut self, handle: Option<u64>, by: LockOwner, lock: FileLock) {
         self.unlock(by.owner, lock.first, lock.last);
         if let Some(handle) = handle {
             self.0.entry(handle).or_default().lock(by, lock);
@@ -147,7 +147,7 @@ impl Origins {
     }
 
     /// Removes an owner's range from all handles.
-    pub fn unlock(&mut self, owner: u64, first: u64, last: u64) {
+    pub(crate) fn unlock(&mut self, owner: u64, first: u64, last: u64) {
         self.0.retain(|_, table| {
             if table.has(owner) {
                 table.unlock(owner, first, last);
@@ -157,12 +157,12 @@ impl Origins {
     }
 
     /// The handles that hold locks.
-    pub fn handles(&self) -> BTreeSet<u64> {
+    pub(crate) fn handles(&self) -> BTreeSet<u64> {
         self.0.keys().copied().collect()
     }
 
     /// Removes and returns the locks of a handle.
-    pub fn take(&mut self, handle: u64) -> Vec<HeldLock> {
+    pub(crate) fn take(&mut self, handle: u64) -> Vec<HeldLock> {
         self.0.remove(&handle).unwrap_or_default().0
     }
 }

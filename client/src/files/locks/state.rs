@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tokio::sync::Notify;
 
 #[derive(Default)]
-pub struct LockedFile {
+pub(crate) struct LockedFile {
     /// Serializes lock changes, including their requests to the NameNode.
     pub state: tokio::sync::Mutex<LockState>,
     pub holders: Mutex<Holders>,
@@ -22,7 +22,7 @@ pub struct LockedFile {
 
 /// A summary that can be read while a lock change is in progress.
 #[derive(Default)]
-pub struct Holders {
+pub(crate) struct Holders {
     /// The session that holds the locks.
     pub epoch: u64,
     pub owners: BTreeSet<u64>,
@@ -31,7 +31,7 @@ pub struct Holders {
 }
 
 #[derive(Default)]
-pub struct LockState {
+pub(crate) struct LockState {
     /// The session that holds the locks.
     pub epoch: u64,
     pub table: Table,
@@ -49,20 +49,20 @@ pub struct LockState {
 
 impl LockState {
     /// Records that the NameNode has no lock state for the file any more.
-    pub fn forget_published(&mut self) {
+    pub(crate) fn forget_published(&mut self) {
         (self.delegated, self.in_doubt) = (false, false);
         self.published.clear();
     }
 
     /// Neither the client nor the NameNode has lock state for the file.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.table.is_empty() && !self.delegated && !self.in_doubt
     }
 }
 
 /// Keeps local processes from starving other clients. Times are monotonic.
 #[derive(Default)]
-pub struct Fairness {
+pub(crate) struct Fairness {
     /// When another client last requested a lock.
     pub asked_ns: Option<u64>,
     /// Another client has requested a lock since the last unlock.
@@ -71,27 +71,27 @@ pub struct Fairness {
 }
 
 impl Fairness {
-    pub fn contend(&mut self, now_ns: u64) {
+    pub(crate) fn contend(&mut self, now_ns: u64) {
         if !self.wanted {
             self.yield_until_ns = now_ns + nanos(limits::LOCK_TURN);
         }
         (self.asked_ns, self.wanted) = (Some(now_ns), true);
     }
 
-    pub fn release(&mut self, now_ns: u64) {
+    pub(crate) fn release(&mut self, now_ns: u64) {
         if std::mem::take(&mut self.wanted) {
             self.yield_until_ns = now_ns + nanos(limits::LOCK_TURN);
         }
     }
 
-    pub fn is_uncontended(&self, now_ns: u64) -> bool {
+    pub(crate) fn is_uncontended(&self, now_ns: u64) -> bool {
         let age = |asked_ns| now_ns.saturating_sub(asked_ns) >= nanos(limits::LOCK_CONTENTION_TTL);
         self.asked_ns.is_none_or(age)
     }
 }
 
 impl LockedFile {
-    pub fn update_holders(&self, state: &LockState) {
+    pub(crate) fn update_holders(&self, state: &LockState) {
         *self.holders.lock() = Holders {
             epoch: state.epoch,
             owners: state.table.owners(),

@@ -40,7 +40,7 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// Starts an attempt once its budget admits it.
-    pub async fn start(pool: &Pool, route: Route, deadline: Deadline) -> Attempt {
+    pub(crate) async fn start(pool: &Pool, route: Route, deadline: Deadline) -> Attempt {
         let mut attempt = Attempt {
             deadline,
             backoff: Backoff::new(),
@@ -60,7 +60,7 @@ impl Attempt {
     }
 
     /// Waits for a permit for the route, holding no other permit meanwhile.
-    pub async fn admit(&mut self, pool: &Pool, route: Route) {
+    pub(crate) async fn admit(&mut self, pool: &Pool, route: Route) {
         self.admitted.take_if(|(held, _)| *held != route);
         if self.admitted.is_none() {
             let budget = match route {
@@ -72,19 +72,19 @@ impl Attempt {
     }
 
     /// Leaves the budget to other files until the next [`Attempt::admit`].
-    pub fn suspend(&mut self) {
+    pub(crate) fn suspend(&mut self) {
         self.admitted = None;
     }
 
     /// Backs off and leaves the budget to other files meanwhile. False if the deadline would pass.
-    pub async fn back_off(&mut self, pool: &Pool) -> bool {
+    pub(crate) async fn back_off(&mut self, pool: &Pool) -> bool {
         self.admitted = None;
         self.backoff.wait_within(&pool.io, self.deadline).await
     }
 
     /// Removes from `failed` the members that only lack descriptors or memory, as long as they are worth waiting for.
     /// If it returns true, the caller must drop its pipeline, call [`Attempt::await_resources`] and retry with them.
-    pub fn excuse_shortage(
+    pub(crate) fn excuse_shortage(
         &mut self,
         pool: &Pool,
         members: &[NodeAddr],
@@ -128,13 +128,13 @@ impl Attempt {
 
     /// Backs off after a shortage and restarts the deadline. The permit is kept, so that other files do not add to the
     /// load.
-    pub async fn await_resources(&mut self, pool: &Pool) {
+    pub(crate) async fn await_resources(&mut self, pool: &Pool) {
         pool.note_progress();
         self.backoff.wait(&pool.io).await;
         self.deadline.restart(&pool.io);
     }
 
-    pub fn note(&mut self, failed: &Failed) {
+    pub(crate) fn note(&mut self, failed: &Failed) {
         for (node, error) in failed {
             self.errnos.insert(match error {
                 NodeError::Failed(failure) if !error.is_shortage() => failure.errno,
@@ -145,14 +145,14 @@ impl Attempt {
     }
 
     /// The error of the failed DataNodes if they agree, otherwise EIO.
-    pub fn errno(&self) -> i32 {
+    pub(crate) fn errno(&self) -> i32 {
         match (self.errnos.first(), self.errnos.len()) {
             (Some(errno), 1) => *errno,
             _ => errno::EIO,
         }
     }
 
-    pub fn add_reason(&mut self, reason: String) {
+    pub(crate) fn add_reason(&mut self, reason: String) {
         if !self.reasons.contains(&reason) {
             self.reasons.push(reason);
         }

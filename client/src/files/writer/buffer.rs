@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The buffered bytes of a file that no write-back worker is flushing.
-pub struct Backlog {
+pub(crate) struct Backlog {
     /// When the buffer became dirty, monotonic ns.
     pub since_ns: u64,
     pub bytes: usize,
@@ -23,7 +23,7 @@ pub struct Backlog {
 
 /// Where a write goes.
 #[derive(Clone, Copy)]
-pub enum Place {
+pub(crate) enum Place {
     At(u64),
     /// The end of the file at the moment when the data is buffered.
     End,
@@ -40,7 +40,7 @@ struct Buffered {
 
 impl Writer {
     /// Buffers bytes and returns their offset. Waits while this file or the whole client has too many.
-    pub async fn put(
+    pub(crate) async fn put(
         self: &Arc<Writer>,
         mut place: Place,
         data: &Bytes,
@@ -168,7 +168,7 @@ impl Writer {
         })
     }
 
-    pub fn backlog(&self) -> Option<Backlog> {
+    pub(crate) fn backlog(&self) -> Option<Backlog> {
         let state = self.state();
         Some(Backlog {
             since_ns: (state.journaled_since_ns.or(state.dirty_since_ns))
@@ -178,7 +178,7 @@ impl Writer {
     }
 
     /// Sends and commits the buffer. After an error, the next round tries again, or the application sees it later.
-    pub async fn write_back(&self) {
+    pub(crate) async fn write_back(&self) {
         if self.has_ended() || std::mem::replace(&mut self.state().in_writeback, true) {
             return;
         }

@@ -24,7 +24,11 @@ pub struct CopySource {
 impl Writer {
     /// Returns the number of bytes copied. Both offsets must be block-aligned, and the caller must hold the gate
     /// exclusively.
-    pub async fn copy_blocks(self: &Arc<Writer>, from: CopySource, to: u64) -> Result<u64, Error> {
+    pub(crate) async fn copy_blocks(
+        self: &Arc<Writer>,
+        from: CopySource,
+        to: u64,
+    ) -> Result<u64, Error> {
         let size = self.block_size;
         self.flush().await?;
         let length = from.length.min(MAX_COPY_BYTES.max(size));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
 #[derive(Debug, Default)]
-pub struct Dirty {
+pub(crate) struct Dirty {
     block_size: u64,
     /// Pieces by offset; they do not overlap.
     pieces: BTreeMap<u64, Vec<u8>>,
@@ -20,7 +20,7 @@ pub struct Dirty {
 
 impl Dirty {
     /// An empty buffer for a file with this block size.
-    pub fn new(block_size: u64) -> Dirty {
+    pub(crate) fn new(block_size: u64) -> Dirty {
         Dirty {
             block_size: block_size.max(1),
             pieces: BTreeMap::new(),
@@ -29,27 +29,27 @@ impl Dirty {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty()
     }
 
     /// The end offset of the last piece, or 0.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         let last = self.pieces.last_key_value();
         last.map_or(0, |(start, piece)| start + piece.len() as u64)
     }
 
     /// Memory use in bytes.
-    pub fn cost(&self) -> usize {
+    pub(crate) fn cost(&self) -> usize {
         self.cost
     }
 
     /// Whether [`Dirty::take_full`] would return data.
-    pub fn has_full(&self) -> bool {
+    pub(crate) fn has_full(&self) -> bool {
         !self.full.is_empty()
     }
 
-    pub fn block_start(&self, offset: u64) -> u64 {
+    pub(crate) fn block_start(&self, offset: u64) -> u64 {
         offset - offset % self.block_size
     }
 
@@ -61,7 +61,7 @@ impl Dirty {
     }
 
     /// Buffers data, replacing any that it overlaps.
-    pub fn write(&mut self, mut offset: u64, mut data: &[u8]) {
+    pub(crate) fn write(&mut self, mut offset: u64, mut data: &[u8]) {
         while !data.is_empty() {
             let buffer_space =
                 usize::try_from(self.cell_end(offset) - offset).unwrap_or(usize::MAX);
@@ -134,12 +134,12 @@ impl Dirty {
     }
 
     /// The end of the data that [`Dirty::take_full`] would return.
-    pub fn next_full_end(&self) -> Option<u64> {
+    pub(crate) fn next_full_end(&self) -> Option<u64> {
         self.full.first().map(|start| self.cell_end(*start))
     }
 
     /// Removes a run of data that reaches the end of its cell.
-    pub fn take_full(&mut self) -> Option<(u64, Bytes)> {
+    pub(crate) fn take_full(&mut self) -> Option<(u64, Bytes)> {
         let last = *self.full.first()?;
         // Includes adjacent earlier pieces of the same cell.
         let mut start = last;
@@ -153,7 +153,7 @@ impl Dirty {
     }
 
     /// Removes the next run at or after `cursor`, wrapping around to the start.
-    pub fn take_next(&mut self, cursor: u64) -> Option<(u64, Bytes)> {
+    pub(crate) fn take_next(&mut self, cursor: u64) -> Option<(u64, Bytes)> {
         let next = self
             .pieces
             .range(cursor..)
@@ -164,7 +164,11 @@ impl Dirty {
     }
 
     /// Removes the first piece that starts in the range, unless it is longer than `at_most`.
-    pub fn take_piece(&mut self, within: Range<u64>, at_most: usize) -> Option<(u64, Bytes)> {
+    pub(crate) fn take_piece(
+        &mut self,
+        within: Range<u64>,
+        at_most: usize,
+    ) -> Option<(u64, Bytes)> {
         let (start, piece) = self.pieces.range(within).next()?;
         let start = *start;
         if piece.len() > at_most {
@@ -198,7 +202,7 @@ impl Dirty {
     }
 
     /// Whether any data of this block is buffered.
-    pub fn has_block(&self, block_start: u64) -> bool {
+    pub(crate) fn has_block(&self, block_start: u64) -> bool {
         self.pieces
             .range(block_start..block_start.saturating_add(self.block_size))
             .next()
@@ -206,7 +210,7 @@ impl Dirty {
     }
 
     /// Discards data at or beyond `size`.
-    pub fn cut(&mut self, size: u64) {
+    pub(crate) fn cut(&mut self, size: u64) {
         if let Some((start, piece)) = self.pieces.range_mut(..size).next_back() {
             let keep = usize::try_from(size - *start).unwrap_or(usize::MAX);
             if piece.len() > keep {
@@ -221,14 +225,14 @@ impl Dirty {
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.pieces.clear();
         self.full.clear();
         self.cost = 0;
     }
 
     /// The bytes that lie in a range, by offset.
-    pub fn in_range(&self, range: Range<u64>) -> Vec<(u64, Bytes)> {
+    pub(crate) fn in_range(&self, range: Range<u64>) -> Vec<(u64, Bytes)> {
         let mut found = Vec::new();
         let first = self.pieces.range(..range.start).next_back();
         for (start, piece) in first
@@ -245,7 +249,7 @@ impl Dirty {
 }
 
 /// The part of a piece that lies in a range.
-pub fn clip<'a>(start: u64, piece: &'a [u8], range: &Range<u64>) -> Option<(u64, &'a [u8])> {
+pub(crate) fn clip<'a>(start: u64, piece: &'a [u8], range: &Range<u64>) -> Option<(u64, &'a [u8])> {
     let end = start.saturating_add(piece.len() as u64);
     let from = start.max(range.start);
     let to = end.min(range.end);

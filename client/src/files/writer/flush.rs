@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 /// The guarantee of a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flush {
+pub(crate) enum Flush {
     /// The data is in the memory of every replica, and length and mtime are committed. New writes wait, so that a
     /// continuous writer cannot prolong the flush.
     ToMemory,
@@ -28,7 +28,7 @@ pub enum Flush {
 }
 
 impl Writer {
-    pub fn flush(self: &Arc<Writer>) -> Boxed<'_, Result<(), Error>> {
+    pub(crate) fn flush(self: &Arc<Writer>) -> Boxed<'_, Result<(), Error>> {
         Box::pin(self.flush_with(Flush::ToMemory))
     }
 
@@ -45,7 +45,7 @@ impl Writer {
         })
     }
 
-    pub async fn flush_with(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
+    pub(crate) async fn flush_with(self: &Arc<Writer>, how: Flush) -> Result<(), Error> {
         let deadline = self.deadline();
         loop {
             match self.flush_once(how).await {
@@ -168,7 +168,7 @@ impl Writer {
 
     /// Finalizes all blocks, commits and releases the lease. An error stays with the remaining opens, unless the journal
     /// keeps the data. The writer has then not ended.
-    pub async fn finish(&self) -> Result<(), Error> {
+    pub(crate) async fn finish(&self) -> Result<(), Error> {
         let _gate = self.gate.write().await;
         if self.ended.swap(true, Ordering::AcqRel) {
             return self.opens.check();

@@ -48,7 +48,12 @@ impl Writer {
 
     /// Returns `None` if the read must be repeated, because a truncation may have removed blocks meanwhile. They would
     /// look like holes.
-    pub async fn read(&self, offset: u64, len: usize, seed: u64) -> Option<Result<Bytes, Error>> {
+    pub(crate) async fn read(
+        &self,
+        offset: u64,
+        len: usize,
+        seed: u64,
+    ) -> Option<Result<Bytes, Error>> {
         let truncations = self.state().truncations;
         if self.state().is_truncating {
             // A truncation holds the gate until it has succeeded or failed.

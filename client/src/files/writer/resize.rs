@@ -16,7 +16,11 @@ use std::sync::atomic::Ordering;
 
 impl Writer {
     /// Changes attributes after all earlier writes. Returns `None` without effect if the writer has finished.
-    pub async fn set_attr(&self, caller: &Caller, set: &SetAttr) -> Result<Option<Attr>, Error> {
+    pub(crate) async fn set_attr(
+        &self,
+        caller: &Caller,
+        set: &SetAttr,
+    ) -> Result<Option<Attr>, Error> {
         if set.size.is_none()
             && self.is_closing_in_background()
             && let Some(answer) = self.set_during_close(caller, set).await
@@ -51,7 +55,7 @@ impl Writer {
     }
 
     /// Changes attributes. The caller must hold the gate exclusively.
-    pub async fn change(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
+    pub(crate) async fn change(&self, caller: &Caller, set: &SetAttr) -> Result<Attr, Error> {
         if let Some(size) = set.size {
             check_range("truncate", self.ino, size, 0)?;
         }
@@ -128,7 +132,7 @@ impl Writer {
     }
 
     /// Makes a range read as zeros. The caller must hold the gate exclusively.
-    pub async fn punch(
+    pub(crate) async fn punch(
         self: &Arc<Writer>,
         range: &Range<u64>,
         reclaim: impl Fn(),

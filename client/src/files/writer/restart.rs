@@ -27,7 +27,7 @@ const STRIKES: u32 = 2;
 const LOST_AND_CHANGED: &str =
     "every replica has lost it in a crash, and the file has changed since";
 
-pub fn is_lack_of_space(error: &Error) -> bool {
+pub(crate) fn is_lack_of_space(error: &Error) -> bool {
     [errno::ENOSPC, errno::EDQUOT].contains(&error.errno())
 }
 
@@ -83,7 +83,7 @@ impl Writer {
     }
 
     /// Whether the writer will make another attempt after an error.
-    pub fn is_retrying(&self) -> bool {
+    pub(crate) fn is_retrying(&self) -> bool {
         let is_over = self.has_ended() || self.meta.session.has_ended();
         self.is_journaled() && !is_over && self.state().failed.is_none()
     }
@@ -140,7 +140,7 @@ impl Writer {
 
     /// Keeps what an earlier writer has committed as a conflict, if the NameNode has cut it off as lost. New writes would
     /// take its offsets.
-    pub async fn keep_lost_end(&self, attr: &Attr) {
+    pub(crate) async fn keep_lost_end(&self, attr: &Attr) {
         let journal = &self.meta.journal;
         let kept = journal.read(|saved| {
             let kept = saved.unsynced.get(&self.ino);
@@ -155,7 +155,7 @@ impl Writer {
     }
 
     /// Fills the buffer of a new writer with the writes of an earlier process.
-    pub async fn inherit(&self, file: &LeasedFile) {
+    pub(crate) async fn inherit(&self, file: &LeasedFile) {
         // If they cannot be read, the restart reports that.
         let writes = self.meta.journal.writes_of(file).await.unwrap_or_default();
         let mut state = self.state();

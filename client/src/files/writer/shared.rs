@@ -36,7 +36,7 @@ pub struct WriteOutcome {
 }
 
 /// An open pipeline with no packet in flight.
-pub struct Cached {
+pub(crate) struct Cached {
     pub used_ns: u64,
     pub pipeline: Pipeline,
     pub slot: Permit,
@@ -44,7 +44,7 @@ pub struct Cached {
 
 /// State that belongs to the task that is sending.
 #[derive(Default)]
-pub struct Sender {
+pub(crate) struct Sender {
     /// Least recently used first.
     pub(super) pipelines: Vec<Cached>,
     /// The end of the last packet. Scattered writes are sent in ascending sweeps.
@@ -55,7 +55,7 @@ pub struct Sender {
 ///
 /// Without a journal, its first error discards the buffer and stays. With one, an error fails only the calls that are
 /// waiting, and the writer starts over (`restart.rs`), if necessary under a new lease.
-pub struct Writer {
+pub(crate) struct Writer {
     pub(super) io: Io,
     pub meta: Arc<Metadata>,
     pub pool: Arc<Pool>,
@@ -109,7 +109,7 @@ impl Drop for Pause<'_> {
 
 impl Writer {
     /// The caller must hold the file's lease.
-    pub fn new(
+    pub(crate) fn new(
         blocks: &Arc<Blocks>,
         caller: &Caller,
         opens: &Arc<Opens>,
@@ -153,17 +153,17 @@ impl Writer {
     }
 
     /// A writer whose data needs no record in the journal, because it comes from there.
-    pub fn without_journal(mut self) -> Writer {
+    pub(crate) fn without_journal(mut self) -> Writer {
         self.journal = None;
         self
     }
 
-    pub fn is_journaled(&self) -> bool {
+    pub(crate) fn is_journaled(&self) -> bool {
         self.journal.is_some()
     }
 
     /// Whether the journal has writes to this file that are not stored.
-    pub fn has_journaled_writes(&self) -> bool {
+    pub(crate) fn has_journaled_writes(&self) -> bool {
         let journal = self.journal.as_ref();
         journal.is_some_and(|journal| journal.has_writes(self.ino))
     }
@@ -172,7 +172,7 @@ impl Writer {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    pub fn state(&self) -> MutexGuard<'_, WriterState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, WriterState> {
         self.state.lock()
     }
 
@@ -187,19 +187,19 @@ impl Writer {
     }
 
     /// Whether the writer has the file's latest state: it has the lease, or writes for which it will get a new one.
-    pub fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.has_lease()
             || self.has_journaled_writes()
             || self.meta.journal.has_open_overwrites(self.ino)
     }
 
     /// Whether the lease is released or being released.
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
     /// Ends a writer whose session expired.
-    pub fn lose(&self) {
+    pub(crate) fn lose(&self) {
         self.ended.store(true, Ordering::Release);
         if let Err(error) = self.check("write") {
             self.opens.lose(&error, self.state().has_lost());
@@ -227,7 +227,7 @@ impl Writer {
         self.layout.forget();
     }
 
-    pub fn check(&self, verb: &'static str) -> Result<(), Error> {
+    pub(crate) fn check(&self, verb: &'static str) -> Result<(), Error> {
         let mut state = self.state();
         if !self.is_journaled() && !self.has_lease() {
             let what = Subject::ino(verb, self.ino).to_string();
@@ -237,7 +237,7 @@ impl Writer {
     }
 
     /// Whether the file is small, has no error, and needs no block that a quota could deny.
-    pub fn may_close_in_background(&self) -> bool {
+    pub(crate) fn may_close_in_background(&self) -> bool {
         let has_space =
             self.has_block.load(Ordering::Relaxed) || !self.is_written.load(Ordering::Relaxed);
         let state = self.state();
@@ -247,7 +247,7 @@ impl Writer {
     }
 
     /// Makes later renames and links wait for the data written so far. Returns false if the writer has failed.
-    pub fn close_in_background(&self) -> bool {
+    pub(crate) fn close_in_background(&self) -> bool {
         let mut state = self.state();
         if state.failed.is_some() {
             return false;
@@ -269,11 +269,11 @@ impl Writer {
     }
 
     /// Whether the file was closed in the background and not written since.
-    pub fn is_closing_in_background(&self) -> bool {
+    pub(crate) fn is_closing_in_background(&self) -> bool {
         self.in_background.load(Ordering::Relaxed)
     }
 
-    pub fn wrote(&self, offset: u64) -> WriteOutcome {
+    pub(crate) fn wrote(&self, offset: u64) -> WriteOutcome {
         let state = self.state();
         WriteOutcome {
             offset,
@@ -286,7 +286,7 @@ impl Writer {
         }
     }
 
-    pub fn turn(&self) -> LeasePeriod {
+    pub(crate) fn turn(&self) -> LeasePeriod {
         LeasePeriod {
             begun: self.begun.load(Ordering::Relaxed),
             contents: self.state().contents,

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]
-pub struct Block {
+pub(crate) struct Block {
     /// Has the acknowledged length and the members that have not failed.
     pub at: LocatedBlock,
     /// The members of the committed generation.
@@ -31,7 +31,7 @@ pub struct Block {
 }
 
 /// A range in a block, and the CRC-32C of what was written there.
-pub type Overwrite = (Range<u64>, u32);
+pub(crate) type Overwrite = (Range<u64>, u32);
 
 /// The overwrites that are kept per block. A DataNode that loses any also loses the later ones.
 const KEPT_OVERWRITES: usize = 16;
@@ -48,7 +48,7 @@ impl Block {
     }
 
     /// Wraps a block as reported by the NameNode.
-    pub fn new(at: LocatedBlock) -> Block {
+    pub(crate) fn new(at: LocatedBlock) -> Block {
         Block {
             committed: at.nodes.clone(),
             committed_length: at.length,
@@ -61,10 +61,10 @@ impl Block {
 }
 
 /// Extents of one block, by file offset.
-pub type Packet = Vec<(u64, Bytes)>;
+pub(crate) type Packet = Vec<(u64, Bytes)>;
 
 #[derive(Debug, Default)]
-pub struct WriterState {
+pub(crate) struct WriterState {
     pub dirty: Dirty,
     /// The packets in flight, oldest first. They belong to one block.
     pub sending: VecDeque<Packet>,
@@ -144,7 +144,7 @@ pub struct WriterState {
 
 /// The space that a writer may use under its quota.
 #[derive(Debug, Default)]
-pub struct Reservation {
+pub(crate) struct Reservation {
     /// Whether the file has a byte quota, once that is known.
     pub has_quota: Option<bool>,
     pub has_asked: bool,
@@ -155,14 +155,14 @@ pub struct Reservation {
 
 /// The arguments of [`Op::Commit`](boomfs_wire::Op::Commit).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommitArgs {
+pub(crate) struct CommitArgs {
     pub size: u64,
     pub blocks: Vec<(BlockId, Generation, u64)>,
     pub mtime_ns: Option<i64>,
 }
 
 impl WriterState {
-    pub fn new(attr: &Attr, mut unsynced: Unsynced) -> WriterState {
+    pub(crate) fn new(attr: &Attr, mut unsynced: Unsynced) -> WriterState {
         let (block_size, size) = (attr.block_size.max(1), attr.size);
         // Another client may have truncated the file.
         cut(&mut unsynced, size);
@@ -183,7 +183,7 @@ impl WriterState {
     }
 
     /// Starts over from the committed file, with these writes in the buffer.
-    pub fn restart(&mut self, attr: &Attr, writes: &[(u64, Bytes)], mtime_ns: Option<i64>) {
+    pub(crate) fn restart(&mut self, attr: &Attr, writes: &[(u64, Bytes)], mtime_ns: Option<i64>) {
         self.has_dropped_overwrite = self.may_diverge();
         let fresh = WriterState::new(attr, std::mem::take(&mut self.unsynced));
         (self.dirty, self.sending, self.blocks) = (fresh.dirty, fresh.sending, fresh.blocks);
@@ -205,18 +205,18 @@ impl WriterState {
     }
 
     /// Records that the replicas have all writes so far, if they do.
-    pub fn note_if_drained(&mut self) {
+    pub(crate) fn note_if_drained(&mut self) {
         if self.dirty.is_empty() && self.sending.is_empty() {
             self.acked_through = self.journaled;
         }
     }
 
-    pub fn block_start(&self, offset: u64) -> u64 {
+    pub(crate) fn block_start(&self, offset: u64) -> u64 {
         self.dirty.block_start(offset)
     }
 
     /// Buffers a write.
-    pub fn insert(&mut self, offset: u64, data: &[u8], now_ns: i64, mono_ns: u64) {
+    pub(crate) fn insert(&mut self, offset: u64, data: &[u8], now_ns: i64, mono_ns: u64) {
         self.note_if_drained();
         self.dirty.write(offset, data);
         self.has_unwritten_range |= offset > self.size;
@@ -240,7 +240,7 @@ impl WriterState {
     }
 
     /// Begins a truncation, and discards buffered bytes at or beyond `size`.
-    pub fn cut(&mut self, size: u64) {
+    pub(crate) fn cut(&mut self, size: u64) {
         self.is_truncating = size < self.size;
         self.truncations += u64::from(self.is_truncating);
         self.dirty.cut(size);
@@ -249,7 +249,7 @@ impl WriterState {
     }
 
     /// Gives up the unwritten part of the range reserved by a failed append, so that the next one leaves no hole.
-    pub fn cancel_append(&mut self, reserved: Range<u64>) {
+    pub(crate) fn cancel_append(&mut self, reserved: Range<u64>) {
         if self.size == reserved.end {
             let ends = self
                 .sending
@@ -263,7 +263,7 @@ impl WriterState {
     }
 
     /// Removes the next packet from the buffer and marks it as in flight.
-    pub fn take(&mut self, cursor: u64, full_only: bool) -> Option<Packet> {
+    pub(crate) fn take(&mut self, cursor: u64, full_only: bool) -> Option<Packet> {
         let full = self.dirty.take_full();
         let taken = if full.is_some() || full_only {
             vec![full?]
@@ -279,14 +279,14 @@ impl WriterState {
     }
 
     /// Takes the next full packet if it lies in this block.
-    pub fn take_following(&mut self, block_start: u64) -> Option<Packet> {
+    pub(crate) fn take_following(&mut self, block_start: u64) -> Option<Packet> {
         let end = self.dirty.next_full_end()?;
         let is_inside = end > block_start && end - block_start <= self.block_size;
         is_inside.then(|| self.take(0, true))?
     }
 
     /// The bytes that count against the file's buffer: all but those of the oldest packet in flight.
-    pub fn buffered(&self) -> usize {
+    pub(crate) fn buffered(&self) -> usize {
         let following = self.sending.iter().skip(1).flatten();
         self.dirty.cost() + following.map(|(_, bytes)| bytes.len()).sum::<usize>()
     }
@@ -309,7 +309,7 @@ impl WriterState {
     }
 
     /// Records that all members acknowledged the oldest packet in flight.
-    pub fn acknowledged(&mut self, flags: PacketFlags) {
+    pub(crate) fn acknowledged(&mut self, flags: PacketFlags) {
         for (offset, bytes) in self.sending.pop_front().unwrap_or_default() {
             let (start, end) = (self.block_start(offset), offset + bytes.len() as u64);
             if let Some(block) = self.blocks.get_mut(&start) {
@@ -333,19 +333,19 @@ impl WriterState {
     }
 
     /// Whether a block has overwrites that no new generation covers yet.
-    pub fn is_overwritten(&self, block_start: u64) -> bool {
+    pub(crate) fn is_overwritten(&self, block_start: u64) -> bool {
         let block = self.blocks.get(&block_start);
         block.is_some_and(|block| !block.overwrites.is_empty())
     }
 
     /// Whether ending now could leave replicas of one generation with different contents.
-    pub fn may_diverge(&self) -> bool {
+    pub(crate) fn may_diverge(&self) -> bool {
         let mut blocks = self.blocks.values();
         self.has_dropped_overwrite || blocks.any(|block| !block.overwrites.is_empty())
     }
 
     /// A block's last overwrites, except those that a truncation or a packet in flight may have replaced.
-    pub fn verifiable_overwrites(&self, block_start: u64) -> Vec<Overwrite> {
+    pub(crate) fn verifiable_overwrites(&self, block_start: u64) -> Vec<Overwrite> {
         let Some(block) = self.blocks.get(&block_start) else {
             return Vec::new();
         };
@@ -359,7 +359,7 @@ impl WriterState {
     }
 
     /// Removes failed members from a block.
-    pub fn drop_members(&mut self, block_start: u64, out: impl Fn(&NodeAddr) -> bool) {
+    pub(crate) fn drop_members(&mut self, block_start: u64, out: impl Fn(&NodeAddr) -> bool) {
         if let Some(block) = self.blocks.get_mut(&block_start) {
             let before = block.at.nodes.len();
             block.at.nodes.retain(|node| !out(node));
@@ -371,7 +371,7 @@ impl WriterState {
     }
 
     /// Records the first error and discards unacknowledged data, so that readers no longer see it.
-    pub fn fail(&mut self, error: &Error) {
+    pub(crate) fn fail(&mut self, error: &Error) {
         self.failed.get_or_insert_with(|| error.clone());
         self.has_dropped |= !self.dirty.is_empty() || !self.sending.is_empty();
         let overwrites = |(offset, _): &(u64, Bytes)| {
@@ -389,7 +389,7 @@ impl WriterState {
     }
 
     /// The uncommitted changes, if any.
-    pub fn to_commit(&self) -> Option<CommitArgs> {
+    pub(crate) fn to_commit(&self) -> Option<CommitArgs> {
         let changed = self
             .blocks
             .values()
@@ -412,23 +412,23 @@ impl WriterState {
     }
 
     /// Whether any write is unacknowledged or uncommitted.
-    pub fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.dirty.is_empty() || !self.sending.is_empty() || self.to_commit().is_some()
     }
 
     /// Whether finishing now would leave data lost.
-    pub fn has_lost(&self) -> bool {
+    pub(crate) fn has_lost(&self) -> bool {
         self.has_dropped || self.has_unsent()
     }
 
     /// Whether only the mtime is uncommitted.
-    pub fn has_only_time(&self) -> bool {
+    pub(crate) fn has_only_time(&self) -> bool {
         self.to_commit()
             .is_some_and(|commit| commit.blocks.is_empty() && commit.size == self.committed_size)
     }
 
     /// Records a successful commit.
-    pub fn committed(&mut self, done: &CommitArgs, contents: u64) {
+    pub(crate) fn committed(&mut self, done: &CommitArgs, contents: u64) {
         (self.stalled, self.strikes) = (None, 0);
         self.committed_size = done.size;
         self.contents = contents;
@@ -445,7 +445,7 @@ impl WriterState {
     }
 
     /// Records a committed change of length.
-    pub fn resized(&mut self, size: u64, contents: u64) {
+    pub(crate) fn resized(&mut self, size: u64, contents: u64) {
         let before = self.blocks.keys().filter(|start| **start < size).count();
         // Truncated blocks must be located again, since their length and perhaps their ID changed.
         self.blocks
@@ -462,7 +462,7 @@ impl WriterState {
     }
 
     /// Records a server-side copy that ends at `end`.
-    pub fn copied(&mut self, end: u64, now_ns: i64) {
+    pub(crate) fn copied(&mut self, end: u64, now_ns: i64) {
         self.size = self.size.max(end);
         self.acked_size = self.acked_size.max(end);
         self.tail = Tail::default();
@@ -471,7 +471,7 @@ impl WriterState {
     }
 
     /// Records a committed hole.
-    pub fn punched(&mut self, range: &Range<u64>, contents: u64) {
+    pub(crate) fn punched(&mut self, range: &Range<u64>, contents: u64) {
         let is_outside = |start: u64, length| start + length <= range.start || start >= range.end;
         let before = self.blocks.len();
         self.blocks
@@ -483,7 +483,7 @@ impl WriterState {
     }
 
     /// Applies the uncommitted length and mtime to attributes from the NameNode.
-    pub fn lay_over(&self, attr: &mut Attr) {
+    pub(crate) fn lay_over(&self, attr: &mut Attr) {
         attr.size = self.size;
         if let Some(mtime_ns) = self.mtime_ns {
             attr.mtime_ns = mtime_ns;
@@ -496,7 +496,7 @@ impl WriterState {
     }
 
     /// Blocks and length for a reader.
-    pub fn written(&self) -> Written {
+    pub(crate) fn written(&self) -> Written {
         let mut written = Written {
             size: self.size,
             block_size: self.block_size,
@@ -519,7 +519,7 @@ impl WriterState {
     }
 
     /// The unacknowledged data in a range, oldest first.
-    pub fn waiting(&self, range: &Range<u64>) -> Vec<(u64, Bytes)> {
+    pub(crate) fn waiting(&self, range: &Range<u64>) -> Vec<(u64, Bytes)> {
         let sending = self.sending.iter().flatten().filter_map(|(start, bytes)| {
             clip(*start, bytes, range).map(|(start, part)| (start, bytes.slice_ref(part)))
         });
@@ -528,7 +528,7 @@ impl WriterState {
 }
 
 /// Whether pieces cover a range without a gap.
-pub fn covers(pieces: &[(u64, Bytes)], range: &Range<u64>) -> bool {
+pub(crate) fn covers(pieces: &[(u64, Bytes)], range: &Range<u64>) -> bool {
     let mut pieces: Vec<_> = pieces
         .iter()
         .map(|(start, bytes)| (*start, start + bytes.len() as u64))
@@ -545,7 +545,7 @@ pub fn covers(pieces: &[(u64, Bytes)], range: &Range<u64>) -> bool {
 }
 
 /// Pads `base` with zeros to the length of the range and overlays the pieces.
-pub fn overlay(base: Bytes, pieces: &[(u64, Bytes)], range: &Range<u64>) -> Bytes {
+pub(crate) fn overlay(base: Bytes, pieces: &[(u64, Bytes)], range: &Range<u64>) -> Bytes {
     let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
     if pieces.is_empty() && base.len() == len {
         return base;

@@ -56,7 +56,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Appends the record's bytes.
-    pub fn encode(&self, lsn: u64, durable: u64, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, lsn: u64, durable: u64, out: &mut Vec<u8>) {
         let images: usize = self.images.iter().map(|i| 8 + i.data.len()).sum();
         let len = FIXED + images;
         let mut head = Vec::with_capacity(RECORD_HEADER);

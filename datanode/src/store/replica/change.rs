@@ -61,7 +61,13 @@ impl Replica {
     }
 
     /// Writes data whose checksums have been verified. It is not durable until [`Replica::sync`].
-    pub async fn write(&self, token: u64, offset: u64, data: Bytes, crcs: &[u32]) -> Res<()> {
+    pub(crate) async fn write(
+        &self,
+        token: u64,
+        offset: u64,
+        data: Bytes,
+        crcs: &[u32],
+    ) -> Res<()> {
         self.shared.check()?;
         if lock(&self.meta).cut_from.is_some() {
             self.sync().await?;
@@ -356,7 +362,7 @@ impl Replica {
     }
 
     /// Accepts a new pipeline: persists its generation and truncates to its starting length. Returns its fencing token.
-    pub async fn adopt(
+    pub(crate) async fn adopt(
         &self,
         generation: Generation,
         existing: Option<(Generation, u64)>,
@@ -383,7 +389,7 @@ impl Replica {
     }
 
     /// Waits for a write in progress, and refuses further ones from its pipeline.
-    pub async fn end_pipeline(&self) {
+    pub(crate) async fn end_pipeline(&self) {
         let _alone = self.gate.write().await;
         lock(&self.meta).token = self.shared.token();
     }
@@ -486,12 +492,12 @@ impl Replica {
     }
 
     /// Schedules the replica for a background flush.
-    pub fn mark_dirty(&self) {
+    pub(crate) fn mark_dirty(&self) {
         self.now_dirty(&mut lock(&self.meta));
     }
 
     /// Creates the file and writes its header.
-    pub async fn make_file(&self) -> io::Result<()> {
+    pub(crate) async fn make_file(&self) -> io::Result<()> {
         let header = self.header_of(&lock(&self.meta)).encode();
         debug_assert_eq!(header.len(), HEADER_LEN);
         // The replica's length is derived from the file size, so an empty one must end at the data offset.

@@ -9,7 +9,7 @@ use boomfs_wire::{Generation, chunk_checksum};
 
 impl Replica {
     /// Like [`Replica::read`], but also from a bad replica, whose chunks may not match their checksums.
-    pub async fn read_unverified(
+    pub(crate) async fn read_unverified(
         &self,
         generation: Generation,
         offset: u64,

@@ -10,7 +10,7 @@ use boomfs_wire::{Generation, MAX_READ};
 
 impl Replica {
     /// A hash of the first `end` bytes, which are verified. It is never 0.
-    pub async fn hash(&self, generation: Generation, end: u64) -> Res<u64> {
+    pub(crate) async fn hash(&self, generation: Generation, end: u64) -> Res<u64> {
         let _shared = self.gate.read().await;
         let length = self.length_of(generation)?;
         if length < end {

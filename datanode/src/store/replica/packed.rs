@@ -55,18 +55,18 @@ impl Replica {
         (m.is_packed, m.has_file, m.named, m.header) = (is_packed, false, false, None);
     }
 
-    pub fn is_packed(&self) -> bool {
+    pub(crate) fn is_packed(&self) -> bool {
         lock(&self.meta).is_packed
     }
 
     /// Whether the replica has a file, and belongs in a segment instead.
-    pub fn is_small_file(&self) -> bool {
+    pub(crate) fn is_small_file(&self) -> bool {
         let m = lock(&self.meta);
         m.has_file && m.is_small()
     }
 
     /// How much less space it will be charged once a checkpoint has packed it.
-    pub fn packing_gain(&self) -> u64 {
+    pub(crate) fn packing_gain(&self) -> u64 {
         let m = lock(&self.meta);
         match !m.has_file && m.is_small() {
             true => m.footprint().saturating_sub(record_size(m.length)),
@@ -75,13 +75,13 @@ impl Replica {
     }
 
     /// Whether it has a small file that could be packed now.
-    pub fn is_convertible(&self) -> bool {
+    pub(crate) fn is_convertible(&self) -> bool {
         let m = lock(&self.meta);
         m.has_file && m.is_small() && self.is_settled(&m)
     }
 
     /// Whether the replica is small and exists only in journal files that no longer receive records.
-    pub fn is_settled_in_journal(&self) -> bool {
+    pub(crate) fn is_settled_in_journal(&self) -> bool {
         let m = lock(&self.meta);
         !m.has_file && m.is_small() && self.is_settled(&m)
     }
@@ -121,7 +121,7 @@ impl Replica {
     }
 
     /// The fencing token, which changes when a pipeline opens and when the replica leaves service.
-    pub fn token(&self) -> u64 {
+    pub(crate) fn token(&self) -> u64 {
         lock(&self.meta).token
     }
 

@@ -8,7 +8,7 @@ use boomfs_wire::PART_GENERATION;
 
 impl Replica {
     /// Reads the label, and compares the part's chunk checksums with it. Marks the replica bad if they differ.
-    pub async fn label(&self) -> Res<Label> {
+    pub(crate) async fn label(&self) -> Res<Label> {
         let length = self.length_of(PART_GENERATION)?;
         let tail = async |bytes: u64| {
             self.read(PART_GENERATION, length.saturating_sub(bytes), bytes)

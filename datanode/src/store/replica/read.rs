@@ -154,7 +154,7 @@ impl Replica {
 
     /// The offset of the next data or hole, or the length if there is none. Reads only ranges whose checksums indicate
     /// possible holes.
-    pub async fn seek(&self, generation: Generation, what: Seek, offset: u64) -> Res<u64> {
+    pub(crate) async fn seek(&self, generation: Generation, what: Seek, offset: u64) -> Res<u64> {
         const STEP: u32 = 256;
         let _shared = self.gate.read().await;
         let length = self.length_of(generation)?;
@@ -183,7 +183,7 @@ impl Replica {
     }
 
     /// Bytes in the all-zero chunks before `end`. Only checksums are compared, which is exact enough for accounting.
-    pub async fn count_holes(&self, generation: Generation, end: u64) -> Res<u64> {
+    pub(crate) async fn count_holes(&self, generation: Generation, end: u64) -> Res<u64> {
         let _shared = self.gate.read().await;
         let end = self.length_of(generation)?.min(end);
         let crcs = self.checksums(0, chunks_of(end - end % CHUNK64)).await;
@@ -193,7 +193,7 @@ impl Replica {
     }
 
     /// What stands for [`Replica::hash`] before rule level 4. Of the data, it reads only a last partial chunk.
-    pub async fn checksum(&self, generation: Generation, end: u64) -> Res<u32> {
+    pub(crate) async fn checksum(&self, generation: Generation, end: u64) -> Res<u32> {
         let _shared = self.gate.read().await;
         let length = self.length_of(generation)?;
         if length < end {
@@ -213,12 +213,17 @@ impl Replica {
     }
 
     /// Whole chunks that cover a range, verified.
-    pub async fn read(&self, generation: Generation, offset: u64, length: u64) -> Res<Chunks> {
+    pub(crate) async fn read(
+        &self,
+        generation: Generation,
+        offset: u64,
+        length: u64,
+    ) -> Res<Chunks> {
         self.chunks(generation, offset, length, false).await
     }
 
     /// Like [`Replica::read`]. With `short_circuit`, chunks that are in place are left for the client to read.
-    pub async fn chunks(
+    pub(crate) async fn chunks(
         &self,
         generation: Generation,
         offset: u64,
@@ -279,7 +284,7 @@ impl Replica {
     }
 
     /// Reads exactly `length` bytes from a chunk-aligned offset, with their checksums.
-    pub async fn part(
+    pub(crate) async fn part(
         &self,
         generation: Generation,
         offset: u64,
@@ -312,7 +317,7 @@ impl Replica {
     }
 
     /// Verifies the whole replica and marks it bad on a mismatch.
-    pub async fn verify(&self) -> Res<()> {
+    pub(crate) async fn verify(&self) -> Res<()> {
         let mut next = Some(0);
         while let Some(first) = next {
             next = self.verify_from(first).await?.next;
@@ -321,7 +326,7 @@ impl Replica {
     }
 
     /// Verifies a batch of chunks, bypassing the page cache. Marks the replica bad on a mismatch.
-    pub async fn verify_from(&self, first: u32) -> Res<Verified> {
+    pub(crate) async fn verify_from(&self, first: u32) -> Res<Verified> {
         const STEP: u32 = 256;
         if first == 0 && self.generation() == PART_GENERATION {
             self.label().await?;

@@ -22,7 +22,7 @@ fn invalid(why: String) -> io::Error {
 impl Replica {
     /// Verifies a bad replica in full, clears the mark durably and reports the replica to the NameNodes. They decide by
     /// its generation and length whether it is still current.
-    pub async fn reinstate(&self) -> Res<()> {
+    pub(crate) async fn reinstate(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
         let lsn = {

@@ -17,7 +17,7 @@ pub(in crate::store) const MAX_JOURNALED: u32 = 16;
 
 impl Replica {
     /// Makes all earlier writes durable, in place or in the journal.
-    pub async fn sync(&self) -> Res<()> {
+    pub(crate) async fn sync(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
         let synced = self.sync_in_turn().await;
         if synced.is_err() {
@@ -27,7 +27,7 @@ impl Replica {
     }
 
     /// Syncs if data was overwritten. A lost overwrite is undetectable, whereas a lost append leaves a shorter replica.
-    pub async fn sync_overwritten(&self) -> Res<()> {
+    pub(crate) async fn sync_overwritten(&self) -> Res<()> {
         let is_needed = {
             let m = lock(&self.meta);
             m.overwritten || m.syncs_overwrite
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// Writes durably journaled chunks in place.
-    pub async fn write_pending(&self) -> Res<()> {
+    pub(crate) async fn write_pending(&self) -> Res<()> {
         if lock(&self.meta).is_in_place() {
             return Ok(());
         }
@@ -198,7 +198,7 @@ impl Replica {
     }
 
     /// The time of the oldest unflushed write; `None` if no flush is needed.
-    pub fn dirty_since(&self) -> Option<u64> {
+    pub(crate) fn dirty_since(&self) -> Option<u64> {
         let m = lock(&self.meta);
         if m.deleted || m.bad.is_some() {
             return None;
@@ -213,7 +213,7 @@ impl Replica {
     }
 
     /// The header of the file, if the file is current, has no holes and ends at its synced length.
-    pub fn dense_header(&self) -> Option<Header> {
+    pub(crate) fn dense_header(&self) -> Option<Header> {
         let m = lock(&self.meta);
         let is_current = m.has_file && !m.deleted && self.is_checkpointed(&m);
         m.header
@@ -222,7 +222,7 @@ impl Replica {
 
     /// Checkpoint, phase 1: journals a record that can rebuild a torn header, and returns its LSN. Returns `None` if
     /// the file is already current.
-    pub async fn checkpoint_record(&self) -> Res<Option<u64>> {
+    pub(crate) async fn checkpoint_record(&self) -> Res<Option<u64>> {
         // With both locks held, `meta` reflects every record in the older journals. No newer state can be journaled
         // ahead of this record, which would undo it on replay.
         let _turn = self.syncing.lock().await;
@@ -246,7 +246,7 @@ impl Replica {
 
     /// Checkpoint, phase 2: applies and syncs the records of the older journals. The caller syncs the directory, once
     /// for many replicas.
-    pub async fn checkpoint(&self) -> Res<()> {
+    pub(crate) async fn checkpoint(&self) -> Res<()> {
         let _turn = self.syncing.lock().await;
         if lock(&self.meta).deleted || self.is_packed() {
             return Ok(());
@@ -283,13 +283,13 @@ impl Replica {
     }
 
     /// Records that the file's directory has been synced.
-    pub fn named(&self) {
+    pub(crate) fn named(&self) {
         let mut m = lock(&self.meta);
         m.named = m.has_file;
     }
 
     /// Updates the dirty state after a flush.
-    pub fn settled(&self) {
+    pub(crate) fn settled(&self) {
         let durable = self.shared.journal.durable();
         let mut m = lock(&self.meta);
         let clean = m.is_in_place()
@@ -302,7 +302,7 @@ impl Replica {
 
     /// Syncs a complete incoming copy and returns its header. Header and data share one sync, because recovery discards
     /// unfinished copies.
-    pub async fn finish(&self) -> Res<Header> {
+    pub(crate) async fn finish(&self) -> Res<Header> {
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;
         let header = {
@@ -324,7 +324,7 @@ impl Replica {
     }
 
     /// Where the file of an unfinished copy is.
-    pub fn copy_path(&self) -> Option<std::path::PathBuf> {
+    pub(crate) fn copy_path(&self) -> Option<std::path::PathBuf> {
         match &self.place {
             super::Place::Copy(path) => Some(path.clone()),
             super::Place::Home => None,
@@ -332,7 +332,7 @@ impl Replica {
     }
 
     /// Retires an incoming copy whose file now belongs to the installed replica.
-    pub fn moved(&self) {
+    pub(crate) fn moved(&self) {
         let mut m = lock(&self.meta);
         m.deleted = true;
         m.token = self.shared.token();

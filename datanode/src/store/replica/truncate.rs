@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 impl Replica {
     /// Truncates the replica if it has this generation.
-    pub async fn shorten(&self, generation: Generation, length: u64) -> Res<()> {
+    pub(crate) async fn shorten(&self, generation: Generation, length: u64) -> Res<()> {
         self.shared.check()?;
         let _turn = self.syncing.lock().await;
         let _alone = self.gate.write().await;

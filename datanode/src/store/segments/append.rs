@@ -49,7 +49,7 @@ impl Appender<'_> {
     }
 
     /// Writes and syncs replicas, and returns their entries. They are garbage until [`Appender::activate`].
-    pub async fn put(&mut self, records: &[NewRecord]) -> io::Result<Vec<Entry>> {
+    pub(crate) async fn put(&mut self, records: &[NewRecord]) -> io::Result<Vec<Entry>> {
         self.put_outside(None, records).await
     }
 
@@ -85,7 +85,7 @@ impl Appender<'_> {
         Ok(entries)
     }
 
-    pub fn activate(&self, block: BlockId, entry: Entry) {
+    pub(crate) fn activate(&self, block: BlockId, entry: Entry) {
         self.segments.change(|c| c.activate(block, entry));
     }
 
@@ -175,7 +175,7 @@ impl Appender<'_> {
     }
 
     /// Writes the indexes of the segments that have received replicas. Without one, a start scans the segment.
-    pub async fn save_indexes(&mut self) {
+    pub(crate) async fn save_indexes(&mut self) {
         for number in std::mem::take(&mut self.grown) {
             self.save_index(number).await;
         }
@@ -194,7 +194,10 @@ impl Appender<'_> {
     }
 
     /// The deleted replicas that `is_wanted` accepts, the newest first. They stay in place while the appender exists.
-    pub fn trashed(&self, is_wanted: impl Fn(BlockId, &Entry) -> bool) -> Vec<(BlockId, Entry)> {
+    pub(crate) fn trashed(
+        &self,
+        is_wanted: impl Fn(BlockId, &Entry) -> bool,
+    ) -> Vec<(BlockId, Entry)> {
         let catalog = self.segments.catalog();
         let wanted = catalog.trash().filter(|(b, entry)| is_wanted(*b, entry));
         let mut wanted: Vec<_> = wanted.collect();
@@ -203,7 +206,11 @@ impl Appender<'_> {
     }
 
     /// The data and checksums of a deleted replica, which are not verified.
-    pub async fn read(&self, block: BlockId, entry: &Entry) -> io::Result<(Vec<u8>, Vec<u32>)> {
+    pub(crate) async fn read(
+        &self,
+        block: BlockId,
+        entry: &Entry,
+    ) -> io::Result<(Vec<u8>, Vec<u32>)> {
         let body = self.segments.read_body(entry).await?;
         Ok(decode_body(block, entry, body))
     }

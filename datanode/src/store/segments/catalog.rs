@@ -58,7 +58,7 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    pub fn new(salt: u32, len: u32) -> Segment {
+    pub(crate) fn new(salt: u32, len: u32) -> Segment {
         Segment {
             salt,
             len,
@@ -81,7 +81,7 @@ impl Segment {
         self.live_bytes + self.trash_bytes == 0
     }
 
-    pub fn purge_while(&mut self, is_expired: impl Fn(u64) -> bool) {
+    pub(crate) fn purge_while(&mut self, is_expired: impl Fn(u64) -> bool) {
         while let Some(Trashed { entry, .. }) = self.trash.pop_front_if(|t| is_expired(t.since_ns))
         {
             self.trash_bytes -= entry.size();
@@ -101,7 +101,7 @@ pub(super) struct Catalog {
 
 impl Catalog {
     /// `found` has the records that are not dead, in the order in which they were written.
-    pub fn new(
+    pub(crate) fn new(
         mut segments: BTreeMap<u32, Segment>,
         mut found: Vec<(BlockId, Entry)>,
         now_ns: u64,
@@ -144,20 +144,24 @@ impl Catalog {
     }
 
     /// Bytes of deleted replicas and garbage.
-    pub fn waste(&self) -> u64 {
+    pub(crate) fn waste(&self) -> u64 {
         self.waste
     }
 
     /// Bytes of the replicas in service.
-    pub fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.segments.values().map(|s| s.live_bytes).sum()
     }
 
-    pub fn segment(&self, number: u32) -> Option<&Segment> {
+    pub(crate) fn segment(&self, number: u32) -> Option<&Segment> {
         self.segments.get(&number)
     }
 
-    pub fn update<T>(&mut self, number: u32, change: impl FnOnce(&mut Segment) -> T) -> Option<T> {
+    pub(crate) fn update<T>(
+        &mut self,
+        number: u32,
+        change: impl FnOnce(&mut Segment) -> T,
+    ) -> Option<T> {
         let segment = self.segments.get_mut(&number)?;
         self.waste -= segment.waste();
         let result = change(segment);
@@ -165,30 +169,30 @@ impl Catalog {
         Some(result)
     }
 
-    pub fn add_segment(&mut self, number: u32, salt: u32) {
+    pub(crate) fn add_segment(&mut self, number: u32, salt: u32) {
         self.segments
             .insert(number, Segment::new(salt, FILE_HEADER));
     }
 
-    pub fn remove_segment(&mut self, number: u32) {
+    pub(crate) fn remove_segment(&mut self, number: u32) {
         self.waste -= self.segments.remove(&number).map_or(0, |s| s.waste());
     }
 
     /// The newest segment, and the number of replicas that it has received.
-    pub fn newest(&self) -> Option<(u32, &Segment, usize)> {
+    pub(crate) fn newest(&self) -> Option<(u32, &Segment, usize)> {
         let (number, segment) = self.segments.last_key_value()?;
         Some((*number, segment, segment.blocks.len() + segment.trash.len()))
     }
 
     /// The segments whose files disagree with the catalog.
-    pub fn unsaved(&self) -> Vec<u32> {
+    pub(crate) fn unsaved(&self) -> Vec<u32> {
         let is_unsaved = |s: &Segment| !s.marks.is_empty() || s.is_torn || s.must_go;
         let unsaved = self.segments.iter().filter(|(_, s)| is_unsaved(s));
         unsaved.map(|(number, _)| *number).collect()
     }
 
     /// Puts a record that was just written into service.
-    pub fn activate(&mut self, block: BlockId, entry: Entry) {
+    pub(crate) fn activate(&mut self, block: BlockId, entry: Entry) {
         self.update(entry.segment, |segment| {
             segment.marks.remove(&entry.offset);
             segment.live_bytes += entry.size();
@@ -198,7 +202,7 @@ impl Catalog {
     }
 
     /// Changes the state of a replica in service, if there is one.
-    pub fn set_state(&mut self, block: BlockId, state: State, now_ns: u64) {
+    pub(crate) fn set_state(&mut self, block: BlockId, state: State, now_ns: u64) {
         let Some(known) = self.replicas.get_mut(&block).filter(|e| e.state != state) else {
             return;
         };
@@ -227,20 +231,20 @@ impl Catalog {
     }
 
     /// All deleted replicas that can be recovered.
-    pub fn trash(&self) -> impl Iterator<Item = (BlockId, Entry)> {
+    pub(crate) fn trash(&self) -> impl Iterator<Item = (BlockId, Entry)> {
         let all = self.segments.values().flat_map(|segment| &segment.trash);
         all.map(|trashed| (trashed.block, trashed.entry))
     }
 
     /// Turns the replicas that were deleted by this time into garbage.
-    pub fn expire(&mut self, before_ns: u64) {
+    pub(crate) fn expire(&mut self, before_ns: u64) {
         for segment in self.segments.values_mut() {
             segment.purge_while(|since_ns| since_ns <= before_ns);
         }
     }
 
     /// The records of a segment that are not dead, in the order of their offsets.
-    pub fn contents(&self, number: u32) -> Vec<(BlockId, Entry)> {
+    pub(crate) fn contents(&self, number: u32) -> Vec<(BlockId, Entry)> {
         let Some(segment) = self.segments.get(&number) else {
             return Vec::new();
         };
@@ -255,7 +259,7 @@ impl Catalog {
         all
     }
 
-    pub fn index(&self, number: u32) -> Option<Index> {
+    pub(crate) fn index(&self, number: u32) -> Option<Index> {
         let segment = self.segments.get(&number)?;
         Some(Index {
             salt: segment.salt,
@@ -266,7 +270,7 @@ impl Catalog {
     }
 
     /// The segment to compact next. Under pressure, its trash is purged unless its garbage is enough.
-    pub fn choose_victim(&mut self, pressure: Pressure, now_ns: u64) -> Option<u32> {
+    pub(crate) fn choose_victim(&mut self, pressure: Pressure, now_ns: u64) -> Option<u32> {
         let ready = || self.segments.iter().filter(|(_, s)| s.retry_ns <= now_ns);
         let is_worthwhile = |s: &Segment, bytes: u64| match pressure {
             Pressure::None => bytes >= MIN_GARBAGE.max(u64::from(s.len) / GARBAGE_PART),
@@ -288,7 +292,7 @@ impl Catalog {
 
     /// Switches the records of a segment to their copies, which are given by the offsets of the originals. A copy whose
     /// original has died meanwhile stays dead. A replica without a copy is bad.
-    pub fn relocate(&mut self, number: u32, copies: &BTreeMap<u32, Entry>) {
+    pub(crate) fn relocate(&mut self, number: u32, copies: &BTreeMap<u32, Entry>) {
         let emptied = self.update(number, |segment| {
             (segment.live_bytes, segment.trash_bytes) = (0, 0);
             segment.must_go = true;

@@ -44,7 +44,7 @@ impl Segments {
     }
 
     /// Makes all earlier changes of state durable. Until then, only the journal shows which records are outdated.
-    pub async fn save_states(&self) -> io::Result<()> {
+    pub(crate) async fn save_states(&self) -> io::Result<()> {
         let mut appender = self.appender().await;
         let unsaved = self.catalog().unsaved();
         for number in unsaved {
@@ -64,7 +64,7 @@ impl Segments {
     }
 
     /// Writes the indexes that were missing or damaged at startup.
-    pub async fn rebuild_indexes(&self, numbers: &[u32]) {
+    pub(crate) async fn rebuild_indexes(&self, numbers: &[u32]) {
         let appender = self.appender().await;
         for number in numbers {
             appender.save_index(*number).await;

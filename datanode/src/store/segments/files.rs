@@ -52,17 +52,17 @@ impl Segments {
     }
 
     /// A counter of the bytes that compaction can free.
-    pub fn waste(&self) -> Arc<AtomicU64> {
+    pub(crate) fn waste(&self) -> Arc<AtomicU64> {
         self.waste.clone()
     }
 
     /// Bytes of the replicas in service.
-    pub fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.catalog().live_bytes()
     }
 
     /// The number of replicas in service.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.catalog().replicas.len()
     }
 
@@ -86,12 +86,12 @@ impl Segments {
     }
 
     /// Turns the replicas that were deleted by this time (monotonic ns) into garbage.
-    pub fn expire(&self, before_ns: u64) {
+    pub(crate) fn expire(&self, before_ns: u64) {
         self.change(|catalog| catalog.expire(before_ns));
     }
 
     /// Whether the next checkpoint has something to write.
-    pub fn has_unsaved(&self) -> bool {
+    pub(crate) fn has_unsaved(&self) -> bool {
         !self.catalog().unsaved().is_empty()
     }
 
@@ -118,7 +118,7 @@ impl Segments {
     }
 
     /// Applies the descriptor limit, which can be lowered while the process runs.
-    pub fn close_excess(&self) {
+    pub(crate) fn close_excess(&self) {
         let limit = self.io.descriptor_limit().unwrap_or(u64::MAX);
         let mut handles = lock(&self.handles);
         while handles.len() as u64 > MAX_HANDLES.min(limit / DESCRIPTORS_EACH) {
@@ -145,7 +145,7 @@ impl Segments {
     }
 
     /// The data and checksums of a block's packed replica, which are not verified.
-    pub async fn read(&self, block: BlockId) -> io::Result<(Vec<u8>, Vec<u32>)> {
+    pub(crate) async fn read(&self, block: BlockId) -> io::Result<(Vec<u8>, Vec<u32>)> {
         loop {
             let entry = self.get(block).ok_or(io::ErrorKind::NotFound)?;
             let body = self.read_body(&entry).await;
@@ -160,7 +160,7 @@ impl Segments {
     }
 
     /// Copies the data of a block's packed replica to a file in the quarantine, if it has one that can be read.
-    pub async fn quarantine(&self, block: BlockId, to: &Path) -> io::Result<()> {
+    pub(crate) async fn quarantine(&self, block: BlockId, to: &Path) -> io::Result<()> {
         match self.read(block).await {
             Ok((data, _)) => {
                 self.io.create_dir_all(&self.names.quarantine()).await?;
@@ -172,7 +172,7 @@ impl Segments {
     }
 
     /// Evicts the pages of a block's packed replica from the page cache.
-    pub async fn forget_cached(&self, block: BlockId) {
+    pub(crate) async fn forget_cached(&self, block: BlockId) {
         if let Some(entry) = self.get(block)
             && let Ok(file) = self.file(entry.segment).await
         {

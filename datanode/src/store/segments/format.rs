@@ -59,11 +59,11 @@ pub(crate) fn record_size(length: u64) -> u64 {
 }
 
 impl Entry {
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         record_size(self.length.into())
     }
 
-    pub fn block_size(&self) -> u64 {
+    pub(crate) fn block_size(&self) -> u64 {
         u64::from(self.block_chunks) * CHUNK64
     }
 
@@ -229,11 +229,11 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn encode(&self) -> Result<Vec<u8>, FrameError> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, FrameError> {
         encode_record(INDEX_KIND, INDEX_VERSION, self)
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Index, FrameError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Index, FrameError> {
         decode_record(INDEX_KIND, INDEX_VERSION, bytes)
     }
 }

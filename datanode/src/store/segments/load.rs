@@ -13,7 +13,7 @@ use std::io;
 impl Segments {
     /// Also returns the segments that have no usable index. After a checkpoint that `was_interrupted`, the last marks
     /// may be in the page cache only, so the next checkpoint writes them again.
-    pub async fn load(
+    pub(crate) async fn load(
         io: &Io,
         names: &Paths,
         was_interrupted: bool,

@@ -22,7 +22,7 @@ pub(super) struct Image {
 
 impl Image {
     /// Sets the length and returns the changed pages.
-    pub fn truncate(&mut self, len: u64) -> Vec<u64> {
+    pub(crate) fn truncate(&mut self, len: u64) -> Vec<u64> {
         let gone: Vec<u64> = self.pages.range(pages_of(len)..).map(|(&p, _)| p).collect();
         for page in &gone {
             self.pages.remove(page);
@@ -43,7 +43,7 @@ impl Image {
     }
 
     /// The contents, with holes as zeros.
-    pub fn bytes(&self) -> Vec<u8> {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.len as usize];
         for (at, page) in &self.pages {
             let rest = bytes.get_mut(*at as usize * PAGE..).unwrap_or_default();

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 const MAX_SHOWN: usize = 10;
 
-pub struct Finding {
+pub(crate) struct Finding {
     pub check: Check,
     pub span: Span,
     pub message: String,
@@ -20,7 +20,7 @@ pub struct Finding {
 }
 
 /// The diagnostics. Each shows the statements on its lines with all their mistakes corrected.
-pub fn render(mut found: Vec<Finding>, text: &str, sources: &[Source]) -> String {
+pub(crate) fn render(mut found: Vec<Finding>, text: &str, sources: &[Source]) -> String {
     found.sort_by_key(|finding| finding.span.range.start);
     found.dedup_by_key(|finding| finding.span.range.start);
     let mut edits = Vec::from_iter(found.iter().flat_map(|finding| &finding.edits));

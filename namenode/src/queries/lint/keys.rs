@@ -24,7 +24,7 @@ const NATURAL_KEYS: [&[&str]; 4] = [&["Path"], &["Parent", "Name"], &["Addr"], &
 type Vars<'a> = BTreeSet<&'a str>;
 type Columns = BTreeSet<usize>;
 
-pub fn find(program: &Program, text: &str, script: &Script) -> Vec<Finding> {
+pub(crate) fn find(program: &Program, text: &str, script: &Script) -> Vec<Finding> {
     let rules = script.helpers.iter().filter_map(|item| match item {
         Item::Rule(rule) => Some(rule),
         _ => None,

@@ -40,7 +40,7 @@ enum Unit {
 }
 
 /// `mounts` are the client's mount points that are not also paths of the filesystem.
-pub fn find(
+pub(crate) fn find(
     program: &Program,
     source: u32,
     script: &Script,

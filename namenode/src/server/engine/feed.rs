@@ -148,7 +148,7 @@ impl Engine {
             Payload::Backup(_) => true,
             Payload::Command { expected, .. } => expected.is_some(),
             Payload::Event(event, _) => {
-                [inputs.hello_client, inputs.hello_newcomer, inputs.renew].contains(event)
+                [inputs.hello_client, inputs.hello_enrollment, inputs.renew].contains(event)
             }
             _ => false,
         }
@@ -181,7 +181,7 @@ impl Engine {
             Payload::Read { stale: false, .. } | Payload::Query { stale: false, .. }
                 if !is_leader => {}
             Payload::Event(rel, _) | Payload::Register(rel, _)
-                if [inputs.hello_client, inputs.hello_newcomer].contains(&rel) && !is_leader =>
+                if [inputs.hello_client, inputs.hello_enrollment].contains(&rel) && !is_leader =>
             {
                 let item = self.context.not_leader();
                 self.context.outbox.deliver(Outgoing {

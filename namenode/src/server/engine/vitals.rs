@@ -22,7 +22,7 @@ pub(super) struct Vitals {
 }
 
 impl Vitals {
-    pub fn new(program: &Program, store: &Store) -> Vitals {
+    pub(crate) fn new(program: &Program, store: &Store) -> Vitals {
         Vitals {
             event: event(program, "own_disk_vitals", 2).ok(),
             probe: store.probe_disk(),
@@ -32,7 +32,7 @@ impl Vitals {
         }
     }
 
-    pub fn report(&mut self, log: &Log, mono_ns: i64) -> Option<(RelId, Row)> {
+    pub(crate) fn report(&mut self, log: &Log, mono_ns: i64) -> Option<(RelId, Row)> {
         let event = self.event.filter(|_| mono_ns >= self.due_ns)?;
         self.due_ns = mono_ns + SECOND_NS;
         let durable = log.durable();

@@ -4,9 +4,9 @@ use crate::server::config::QueryOptions;
 use overlog::query::Limits;
 
 /// Open queries of one certificate, or of one connection in a cluster without certificates.
-pub const QUERIES_PER_CERTIFICATE: usize = 256;
+pub(crate) const QUERIES_PER_CERTIFICATE: usize = 256;
 /// Open queries of a NameNode.
-pub const QUERIES_IN_TOTAL: usize = 2_048;
+pub(crate) const QUERIES_IN_TOTAL: usize = 2_048;
 
 const BASE_STEPS: u64 = 100_000_000;
 const STEPS_PER_ROW: u64 = 64;
@@ -19,20 +19,20 @@ const GUARANTEED_BYTES: u64 = 256 << 10;
 
 /// The memory that other queries hold, in bytes.
 #[derive(Clone, Copy, Default)]
-pub struct Usage {
+pub(crate) struct Usage {
     pub certificate: u64,
     pub total: u64,
 }
 
 /// The budgets for a given amount of metadata.
-pub struct Budget {
+pub(crate) struct Budget {
     steps: u64,
     certificate: u64,
     total: u64,
 }
 
 impl Budget {
-    pub fn new(options: QueryOptions, rows: u64) -> Budget {
+    pub(crate) fn new(options: QueryOptions, rows: u64) -> Budget {
         let certificate = options.memory.unwrap_or(BASE_BYTES + BYTES_PER_ROW * rows);
         let least = if options.memory.is_some() {
             0
@@ -52,7 +52,7 @@ impl Budget {
             .max(GUARANTEED_BYTES)
     }
 
-    pub fn limits(&self, others: Usage) -> Limits {
+    pub(crate) fn limits(&self, others: Usage) -> Limits {
         Limits {
             steps: self.steps,
             bytes: usize::try_from(self.available(others)).unwrap_or(usize::MAX),
@@ -60,7 +60,7 @@ impl Budget {
     }
 
     /// Adds the operator's remedy to the engine's error for an exceeded budget.
-    pub fn with_remedy(&self, error: String, others: Usage) -> String {
+    pub(crate) fn with_remedy(&self, error: String, others: Usage) -> String {
         let Some(exceeded) = error.strip_prefix("the query exceeded its ") else {
             return error;
         };

@@ -12,7 +12,7 @@ const MAX_UNWRITTEN: usize = 1 << 20;
 
 /// The message that opened a query, which determines its replies.
 #[derive(Clone, Copy, Debug)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     /// `OpenQuery`, with the remaining credit. The last page may overdraw it.
     Pages { credit: i128 },
     /// `Query`: only the socket limits the rate, and a result with more rows is an error.
@@ -20,7 +20,7 @@ pub enum Protocol {
 }
 
 /// The message that ends a query with an error.
-pub fn failed(req: u64, failure: Failure) -> Item {
+pub(crate) fn failed(req: u64, failure: Failure) -> Item {
     Item::message(rows(req, QueryPage::default(), true, Some(failure)))
 }
 
@@ -44,7 +44,7 @@ fn rows(req: u64, page: QueryPage, end: bool, failure: Option<Failure>) -> FromN
 }
 
 /// The sending side of one query.
-pub struct Delivery {
+pub(crate) struct Delivery {
     pub conn: Arc<Conn>,
     pub req: u64,
     pub columns: Vec<String>,
@@ -56,7 +56,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub fn new(conn: Arc<Conn>, req: u64, protocol: Protocol) -> Delivery {
+    pub(crate) fn new(conn: Arc<Conn>, req: u64, protocol: Protocol) -> Delivery {
         Delivery {
             conn,
             req,
@@ -67,22 +67,22 @@ impl Delivery {
         }
     }
 
-    pub fn grant(&mut self, more: u64) {
+    pub(crate) fn grant(&mut self, more: u64) {
         if let Protocol::Pages { credit } = &mut self.protocol {
             *credit = credit.saturating_add(more.into());
         }
     }
 
-    pub fn has_credit(&self) -> bool {
+    pub(crate) fn has_credit(&self) -> bool {
         !matches!(self.protocol, Protocol::Pages { credit: ..=0 })
     }
 
-    pub fn may_send(&self) -> bool {
+    pub(crate) fn may_send(&self) -> bool {
         self.has_credit() && self.conn.unwritten() < MAX_UNWRITTEN
     }
 
     /// Tells the reader that the query is running.
-    pub fn report_progress(&self, warning: Option<String>) {
+    pub(crate) fn report_progress(&self, warning: Option<String>) {
         if let Protocol::Pages { .. } = self.protocol {
             self.conn.push(Item::message(FromNameNode::QueryProgress {
                 req: self.req,
@@ -91,13 +91,13 @@ impl Delivery {
         }
     }
 
-    pub fn fail(&self, code: i32, message: String) {
+    pub(crate) fn fail(&self, code: i32, message: String) {
         self.conn
             .push(failed(self.req, errno::failure(code, message)));
     }
 
     /// Ends the query here, and tells the reader which follower answers it.
-    pub fn refer(&self, addr: String, slot: u64) {
+    pub(crate) fn refer(&self, addr: String, slot: u64) {
         let req = self.req;
         self.conn.push(Item::message(FromNameNode::QueryReferral {
             req,
@@ -107,7 +107,11 @@ impl Delivery {
     }
 
     /// Sends a page, unless it tells the reader nothing new.
-    pub fn send(&mut self, page: &Page, encode: fn(&[Row]) -> Vec<String>) -> Result<(), String> {
+    pub(crate) fn send(
+        &mut self,
+        page: &Page,
+        encode: fn(&[Row]) -> Vec<String>,
+    ) -> Result<(), String> {
         let is_empty = page.added.is_empty() && page.removed.is_empty();
         if is_empty && (page.status == Status::Working || self.sent == Some(page.status)) {
             return Ok(());

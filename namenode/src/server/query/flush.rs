@@ -7,7 +7,7 @@ use overlog::{Prepared, Row, Value};
 
 /// The events, in a program that has delegations.
 #[derive(Clone, Copy)]
-pub struct FlushEvents {
+pub(crate) struct FlushEvents {
     reads: RelId,
     ack: RelId,
     request: RelId,
@@ -15,7 +15,7 @@ pub struct FlushEvents {
 }
 
 /// What the rules decided.
-pub enum Decision {
+pub(crate) enum Decision {
     /// Ask a delegation holder to flush.
     Request { conn: ConnId, number: u64 },
     /// Start a query. `late` names the sessions that did not flush in time.
@@ -27,7 +27,7 @@ fn int(number: u64) -> Value {
 }
 
 impl FlushEvents {
-    pub fn find(program: &Program) -> Option<FlushEvents> {
+    pub(crate) fn find(program: &Program) -> Option<FlushEvents> {
         Some(FlushEvents {
             reads: event(program, "query_reads", 2).ok()?,
             ack: event(program, "flush_ack", 3).ok()?,
@@ -37,12 +37,12 @@ impl FlushEvents {
     }
 
     /// The events that the node must report.
-    pub fn observed(self) -> [RelId; 2] {
+    pub(crate) fn observed(self) -> [RelId; 2] {
         [self.request, self.may_start]
     }
 
     /// The input that names the relations a query depends on.
-    pub fn reads(self, number: u64, query: &Prepared) -> (RelId, Row) {
+    pub(crate) fn reads(self, number: u64, query: &Prepared) -> (RelId, Row) {
         let program = &query.program;
         let source = |rel| match program.relation(rel).kind {
             RelKind::Edge { of, .. } => of,
@@ -63,14 +63,14 @@ impl FlushEvents {
     }
 
     /// The input for a client's acknowledgement.
-    pub fn ack(self, conn: ConnId, session: u64, number: u64) -> (RelId, Row) {
+    pub(crate) fn ack(self, conn: ConnId, session: u64, number: u64) -> (RelId, Row) {
         (
             self.ack,
             Row::new(&[Value::addr(conn.to_string()), int(session), int(number)]),
         )
     }
 
-    pub fn decision(self, rel: RelId, row: &Row) -> Option<Decision> {
+    pub(crate) fn decision(self, rel: RelId, row: &Row) -> Option<Decision> {
         match row.values().as_slice() {
             [conn, Value::Int(number)] if rel == self.request => Some(Decision::Request {
                 conn: output::connection(conn)?,

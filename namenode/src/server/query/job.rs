@@ -47,7 +47,7 @@ enum Stage {
 }
 
 /// What a slice led to.
-pub enum Outcome {
+pub(crate) enum Outcome {
     Continues,
     /// The rules must be run on this input.
     Asks((RelId, Row)),
@@ -62,7 +62,7 @@ struct Update {
 }
 
 /// An open query. All times are from the monotonic clock.
-pub struct Job {
+pub(crate) struct Job {
     pub delivery: Delivery,
     /// The scheduler's slice count when it last ran.
     pub turn: u64,
@@ -81,7 +81,7 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn new(
+    pub(crate) fn new(
         request: QueryRequest,
         delivery: Delivery,
         offer: Option<(RelId, Row)>,
@@ -100,28 +100,28 @@ impl Job {
         }
     }
 
-    pub fn stream(&self) -> Option<&Stream> {
+    pub(crate) fn stream(&self) -> Option<&Stream> {
         match &self.stage {
             Stage::Running(stream) => Some(stream),
             _ => None,
         }
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.stream().map_or(0, |stream| stream.bytes() as u64)
     }
 
     /// Whether it is a subscription that has delivered its initial result.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.update.is_some()
     }
 
-    pub fn is_between_updates(&self) -> bool {
+    pub(crate) fn is_between_updates(&self) -> bool {
         self.update.is_some_and(|update| update.is_done)
     }
 
     /// From when it wants a slice of a class; `None` while it waits for a change, a flush or credit.
-    pub fn due_ns(&self, node: &Node, class: Class) -> Option<u64> {
+    pub(crate) fn due_ns(&self, node: &Node, class: Class) -> Option<u64> {
         let interval_ns = match self.request.interval_ms {
             0 => UPDATE_INTERVAL_NS,
             ms => u64::from(ms) * MS,
@@ -138,7 +138,7 @@ impl Job {
     }
 
     /// Ends the wait for a flush. `late` names the sessions that did not answer.
-    pub fn release(&mut self, late: &[String]) -> Result<(), String> {
+    pub(crate) fn release(&mut self, late: &[String]) -> Result<(), String> {
         if let Stage::Flushing(query) = &self.stage {
             // The trace is copied when the query is prepared, so that copy lacks what was flushed.
             let read = overlog::plan::graph::reads_through(&query.program, &query.rule.body);
@@ -161,7 +161,7 @@ impl Job {
     }
 
     /// Runs one slice. `flush` has the events and this query's number for them.
-    pub fn work(
+    pub(crate) fn work(
         &mut self,
         rules: &mut Rules,
         io: &Io,

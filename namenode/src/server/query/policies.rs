@@ -29,7 +29,7 @@ const ABANDONED_NS: u64 = 3_000 * MS;
 
 /// The events, in a program that has policies.
 #[derive(Clone, Copy)]
-pub struct PolicyEvents {
+pub(crate) struct PolicyEvents {
     /// The event that the node must report.
     pub due: RelId,
     step: RelId,
@@ -37,7 +37,7 @@ pub struct PolicyEvents {
 }
 
 impl PolicyEvents {
-    pub fn find(program: &Program) -> Option<PolicyEvents> {
+    pub(crate) fn find(program: &Program) -> Option<PolicyEvents> {
         Some(PolicyEvents {
             due: event(program, "policy_due", 5).ok()?,
             step: event(program, "policy_step", 3).ok()?,
@@ -150,14 +150,14 @@ impl Evaluation {
 }
 
 /// The evaluations in progress. They have their own share of the engine thread, so they do not slow queries.
-pub struct Policies {
+pub(crate) struct Policies {
     events: Option<PolicyEvents>,
     evaluations: VecDeque<Evaluation>,
     share: Share,
 }
 
 impl Policies {
-    pub fn new(program: &Program) -> Policies {
+    pub(crate) fn new(program: &Program) -> Policies {
         Policies {
             events: PolicyEvents::find(program),
             evaluations: VecDeque::new(),
@@ -166,7 +166,7 @@ impl Policies {
     }
 
     /// Starts or continues an evaluation, if the observed event asks for one.
-    pub fn observe(&mut self, rel: RelId, row: &Row, now_ns: u64) {
+    pub(crate) fn observe(&mut self, rel: RelId, row: &Row, now_ns: u64) {
         if self.events.is_none_or(|events| events.due != rel) {
             return;
         }
@@ -213,12 +213,12 @@ impl Policies {
         });
     }
 
-    pub fn note_load(&mut self, now_ns: u64) {
+    pub(crate) fn note_load(&mut self, now_ns: u64) {
         self.share.note_load(now_ns);
     }
 
     /// When [`Policies::step`] next has work.
-    pub fn due_ns(&self) -> Option<u64> {
+    pub(crate) fn due_ns(&self) -> Option<u64> {
         self.evaluations
             .iter()
             .any(Evaluation::has_work)
@@ -226,7 +226,7 @@ impl Policies {
     }
 
     /// Runs one slice, round-robin. Returns inputs for the rules. `budget` takes the number of stored rows.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         rules: &mut Rules,
         io: &Io,

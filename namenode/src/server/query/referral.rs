@@ -8,13 +8,13 @@ use overlog::{Prepared, Row, Value};
 
 /// The events, in a program that has them.
 #[derive(Clone, Copy)]
-pub struct ReferralEvents {
+pub(crate) struct ReferralEvents {
     long: RelId,
     pub referred: RelId,
 }
 
 /// What the rules decided.
-pub struct Referral {
+pub(crate) struct Referral {
     /// The query's number.
     pub number: u64,
     /// The follower's nonce.
@@ -23,7 +23,7 @@ pub struct Referral {
 }
 
 impl ReferralEvents {
-    pub fn find(program: &Program) -> Option<ReferralEvents> {
+    pub(crate) fn find(program: &Program) -> Option<ReferralEvents> {
         Some(ReferralEvents {
             long: event(program, "long_query", 1).ok()?,
             referred: event(program, "query_referred", 3).ok()?,
@@ -31,11 +31,11 @@ impl ReferralEvents {
     }
 
     /// The input that offers a query.
-    pub fn long(self, number: u64) -> (RelId, Row) {
+    pub(crate) fn long(self, number: u64) -> (RelId, Row) {
         (self.long, Row::new(&[Value::Int(number.cast_signed())]))
     }
 
-    pub fn decision(self, rel: RelId, row: &Row) -> Option<Referral> {
+    pub(crate) fn decision(self, rel: RelId, row: &Row) -> Option<Referral> {
         match row.values().as_slice() {
             [Value::Int(number), Value::Addr(follower), Value::Int(slot)]
                 if rel == self.referred =>
@@ -52,7 +52,7 @@ impl ReferralEvents {
 }
 
 /// Whether every NameNode gives the same answer after the same slot.
-pub fn reads_only_replicated_state(query: &Prepared) -> bool {
+pub(crate) fn reads_only_replicated_state(query: &Prepared) -> bool {
     let is_replicated = |rel| {
         let relation = query.program.relation(rel);
         match relation.kind {

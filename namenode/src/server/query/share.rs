@@ -1,7 +1,7 @@
 //! A share of the engine thread's time, enforced only while the filesystem is busy.
 
 /// Nanoseconds per millisecond.
-pub const MS: u64 = 1_000_000;
+pub(crate) const MS: u64 = 1_000_000;
 /// Unused time is saved up to this much, which bounds how long queries delay a run of the rules.
 const BURST_NS: u64 = 3_000_000;
 
@@ -9,7 +9,7 @@ const BURST_NS: u64 = 3_000_000;
 const MAX_CHARGE_NS: u64 = 10_000_000;
 
 /// A token bucket. All times are from the monotonic clock.
-pub struct Share {
+pub(crate) struct Share {
     percent: u64,
     /// How long after a filesystem request the limit applies.
     linger_ns: u64,
@@ -19,7 +19,7 @@ pub struct Share {
 }
 
 impl Share {
-    pub fn new(percent: u64, linger_ns: u64) -> Share {
+    pub(crate) fn new(percent: u64, linger_ns: u64) -> Share {
         Share {
             percent,
             linger_ns,
@@ -28,20 +28,20 @@ impl Share {
         }
     }
 
-    pub fn note_load(&mut self, now_ns: u64) {
+    pub(crate) fn note_load(&mut self, now_ns: u64) {
         self.busy_until_ns = now_ns + self.linger_ns;
     }
 
-    pub fn is_limited(&self, now_ns: u64) -> bool {
+    pub(crate) fn is_limited(&self, now_ns: u64) -> bool {
         now_ns < self.busy_until_ns
     }
 
     /// When the next slice may start.
-    pub fn due_ns(&self) -> u64 {
+    pub(crate) fn due_ns(&self) -> u64 {
         self.paid_ns.min(self.busy_until_ns)
     }
 
-    pub fn charge(&mut self, start_ns: u64, end_ns: u64) {
+    pub(crate) fn charge(&mut self, start_ns: u64, end_ns: u64) {
         if self.is_limited(start_ns) {
             let price = |ns| ns * 100 / self.percent;
             let from = self.paid_ns.max(start_ns.saturating_sub(price(BURST_NS)));

@@ -7,7 +7,7 @@ use overlog::query::{Limits, Selection, Stream};
 use overlog::{Prepared, Row, Value, provenance};
 
 /// Checks the text of a query.
-pub fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
+pub(crate) fn prepare(rules: &mut Rules, text: &str, wall_ns: i64) -> Result<Prepared, String> {
     crate::queries::prepare(&mut rules.node, text, wall_ns, &|name| match name {
         "sys_counter" => {
             let row = |(name, value): (&str, u64)| {
@@ -36,7 +36,7 @@ fn local_accounts(read: Option<fn(&str) -> String>, path: &str) -> Vec<Vec<Value
 }
 
 /// Starts a query on the present state. Returns the stream and the names of its columns.
-pub fn start(
+pub(crate) fn start(
     node: &mut Node,
     query: &Prepared,
     request: &QueryRequest,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Why reading ended.
 #[derive(Debug, thiserror::Error)]
-pub enum Disconnect {
+pub(crate) enum Disconnect {
     #[error("{0}")]
     Frame(#[from] FrameError),
     #[error("timed out after {0:?}")]

@@ -14,7 +14,7 @@ pub(super) struct ReleaseProbe {
 
 impl ReleaseProbe {
     /// The peer's version and level, if this message is the first to show them.
-    pub fn observe(&mut self, message: &ToNameNode) -> Option<(String, u64)> {
+    pub(crate) fn observe(&mut self, message: &ToNameNode) -> Option<(String, u64)> {
         let (version, level) = match message {
             _ if self.is_known => return None,
             ToNameNode::Release { version, level } => (version.as_str(), *level),

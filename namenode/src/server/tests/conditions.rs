@@ -9,13 +9,13 @@ fn path(base: Ino, names: &str) -> At {
     At { base, path }
 }
 
-fn mkdir(at: At, lend: bool) -> Op {
+fn mkdir(at: At, delegate: bool) -> Op {
     let (mode, ino) = (0o755.into(), Ino(0));
     Op::Mkdir {
         at,
         mode,
         ino,
-        lend,
+        delegate,
     }
 }
 
@@ -35,8 +35,8 @@ fn a_command_runs_only_if_all_its_paths_lead_to_their_inodes() {
         let from_root = |names| path(Ino::ROOT, names);
         let a = ino(raw.call(1, mkdir(from_root("a"), false)).await);
         let b = ino(raw.call(2, mkdir(from_root("a/b"), false)).await);
-        let lent = ino(raw.call(3, mkdir(from_root("lent"), true)).await);
-        let below = ino(raw.call(4, mkdir(from_root("lent/c"), false)).await);
+        let delegated = ino(raw.call(3, mkdir(from_root("delegated"), true)).await);
+        let below = ino(raw.call(4, mkdir(from_root("delegated/c"), false)).await);
         let (at, target) = (from_root("link"), b"a".to_vec());
         raw.call(
             5,
@@ -55,7 +55,7 @@ fn a_command_runs_only_if_all_its_paths_lead_to_their_inodes() {
                 vec![
                     current.clone(),
                     (path(a, "b"), b),
-                    (from_root("lent"), lent),
+                    (from_root("delegated"), delegated),
                 ],
                 0,
             ),
@@ -67,7 +67,7 @@ fn a_command_runs_only_if_all_its_paths_lead_to_their_inodes() {
             (vec![(from_root("missing/b"), b)], errno::ESTALE),
             (vec![(path(Ino(999_999), "b"), b)], errno::ESTALE),
             (vec![(from_root("link/b"), b)], errno::ESTALE),
-            (vec![(from_root("lent/c"), below)], errno::ESTALE),
+            (vec![(from_root("delegated/c"), below)], errno::ESTALE),
             (vec![current.clone(); MAX_EXPECTED_NAMES / 2], 0),
             (
                 vec![current.clone(); MAX_EXPECTED_NAMES / 2 + 1],
@@ -181,8 +181,8 @@ fn a_read_request_confirms_the_path_of_its_directory() {
         let a = ino(raw.call(1, mkdir(from_root("a"), false)).await);
         let b = ino(raw.call(2, mkdir(from_root("a/b"), false)).await);
         let c = ino(raw.call(3, mkdir(from_root("a/b/c"), false)).await);
-        ino(raw.call(4, mkdir(from_root("lent"), true)).await);
-        let below = ino(raw.call(5, mkdir(from_root("lent/d"), false)).await);
+        ino(raw.call(4, mkdir(from_root("delegated"), true)).await);
+        let below = ino(raw.call(5, mkdir(from_root("delegated/d"), false)).await);
         let cases = [
             (path(b, "c"), from_root("missing"), Ok(c)),
             (path(b, "x"), from_root("a/b"), Err(errno::ENOENT)),
@@ -190,7 +190,11 @@ fn a_read_request_confirms_the_path_of_its_directory() {
             (path(b, "x"), from_root("a"), Err(errno::ESTALE)),
             (path(b, "x"), from_root("a/b/c"), Err(errno::ESTALE)),
             (path(b, "x"), from_root("missing/b"), Err(errno::ESTALE)),
-            (path(below, "x"), from_root("lent/d"), Err(errno::ESTALE)),
+            (
+                path(below, "x"),
+                from_root("delegated/d"),
+                Err(errno::ESTALE),
+            ),
         ];
         for (req, (at, via, expected)) in (1..).zip(cases) {
             let op = ReadOp::LookupVia { at, via };

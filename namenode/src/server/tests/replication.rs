@@ -231,7 +231,7 @@ fn mkdir(name: &str) -> Op {
         at: at(name),
         mode: 0o755.into(),
         ino: Ino(0),
-        lend: false,
+        delegate: false,
     }
 }
 

@@ -26,7 +26,7 @@ fn mkdir(name: &str) -> Op {
         at: at(Ino::ROOT, name),
         mode: 0o755.into(),
         ino: Ino(0),
-        lend: false,
+        delegate: false,
     }
 }
 

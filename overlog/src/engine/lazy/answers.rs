@@ -10,13 +10,13 @@ use crate::packed::Row;
 use std::collections::BTreeMap;
 
 /// The projection and aggregates of a head.
-pub struct HeadPlan {
+pub(crate) struct HeadPlan {
     columns: Vec<HeadArg>,
     aggs: Vec<Aggregate>,
 }
 
 impl HeadPlan {
-    pub fn new(rule: &Rule) -> HeadPlan {
+    pub(crate) fn new(rule: &Rule) -> HeadPlan {
         HeadPlan {
             columns: rule.head.args.clone(),
             aggs: aggregates(&rule.head.args).cloned().collect(),

@@ -20,10 +20,10 @@ use timely::progress::frontier::AntichainRef;
 use timely::progress::{Antichain, Timestamp};
 
 /// How a batch is laid out.
-pub type Layout<T, R = isize> = (Slab<true>, Slab<false>, Vec<T>, Vec<R>, Offsets);
+pub(crate) type Layout<T, R = isize> = (Slab<true>, Slab<false>, Vec<T>, Vec<R>, Offsets);
 
 /// An immutable batch.
-pub type Batch<T, R = isize> = OrdValBatch<Layout<T, R>>;
+pub(crate) type Batch<T, R = isize> = OrdValBatch<Layout<T, R>>;
 
 type Storage<T, R> = OrdValStorage<Layout<T, R>>;
 

@@ -26,7 +26,7 @@ static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::
 
 /// The hash of packed columns, the same for all arrangements.
 #[inline]
-pub fn hash(columns: &[u8]) -> u64 {
+pub(crate) fn hash(columns: &[u8]) -> u64 {
     let mut hasher = HASHER.build_hasher();
     hasher.write(columns);
     hasher.finish()

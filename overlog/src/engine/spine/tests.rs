@@ -11,6 +11,19 @@ use timely::progress::frontier::AntichainRef;
 type TimedRow = (Vec<u8>, Vec<u8>, Tick);
 type Updates = BTreeMap<TimedRow, Diff>;
 
+fn batch_of<'r>(
+    changes: impl Iterator<Item = (&'r [u8], &'r [u8], Diff)>,
+    rows: usize,
+    time: Tick,
+) -> Option<Batch<Tick>> {
+    let capacity = BatchCapacity {
+        rows,
+        hashed: true,
+        ..BatchCapacity::default()
+    };
+    build_batch(changes, capacity, time)
+}
+
 /// A batch of one time gets a hash index, as in a table.
 fn batch(updates: &Updates) -> Batch<Tick> {
     let times = Vec::from_iter(updates.keys().map(|(_, _, time)| *time));

@@ -25,7 +25,7 @@ pub(crate) struct Complete {
 }
 
 impl Complete {
-    pub fn new(rows: RowLog) -> Arc<Complete> {
+    pub(crate) fn new(rows: RowLog) -> Arc<Complete> {
         let indexes = Mutex::default();
         Arc::new(Complete { rows, indexes })
     }

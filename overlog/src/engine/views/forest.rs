@@ -23,7 +23,7 @@ pub(super) struct Changes {
 
 impl Changes {
     /// The number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.own.len() + self.parents.len()
     }
 }
@@ -54,7 +54,7 @@ pub(super) struct Forest {
 }
 
 impl Forest {
-    pub fn apply(&mut self, changes: Changes, emit: &mut Emit<'_>) {
+    pub(crate) fn apply(&mut self, changes: Changes, emit: &mut Emit<'_>) {
         let own = changes.own.into_iter().filter(|(_, delta)| !is_zero(delta));
         let mut pending: HashMap<i64, Pending> = own
             .map(|(id, delta)| (id, Pending { delta, children: 0 }))
@@ -85,7 +85,7 @@ impl Forest {
     }
 
     /// The number of nodes and their approximate memory in bytes.
-    pub fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let table = self.nodes.capacity() * (size_of::<(i64, Node)>() + 1);
         (self.nodes.len(), table + self.total_bytes)
     }

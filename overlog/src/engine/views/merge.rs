@@ -6,7 +6,10 @@ use crate::packed::{self, Row};
 use std::collections::BTreeSet;
 
 /// Merges the values of one key column by column.
-pub fn merge_rows<'a>(rows: impl Iterator<Item = &'a [u8]>, merges: &[Option<Merge>]) -> Row {
+pub(crate) fn merge_rows<'a>(
+    rows: impl Iterator<Item = &'a [u8]>,
+    merges: &[Option<Merge>],
+) -> Row {
     let mut best: Vec<Vec<u8>> = Vec::new();
     for row in rows {
         for (i, value) in columns_of(row).into_iter().enumerate() {
@@ -26,7 +29,7 @@ pub fn merge_rows<'a>(rows: impl Iterator<Item = &'a [u8]>, merges: &[Option<Mer
 }
 
 /// Merges a value into another.
-pub fn merge_value(best: &mut Vec<u8>, value: &[u8], merge: Merge) {
+pub(crate) fn merge_value(best: &mut Vec<u8>, value: &[u8], merge: Merge) {
     let take = match merge {
         // `true` is greater than `false`, so `or` is the greater and `and` the lesser.
         Merge::Max | Merge::Or => value > best.as_slice(),

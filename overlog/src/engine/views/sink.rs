@@ -13,7 +13,7 @@ pub(crate) type Failures = BTreeMap<String, BTreeMap<String, Diff>>;
 
 /// Collects the output of view dataflows.
 #[derive(Clone, Default)]
-pub struct Sink {
+pub(crate) struct Sink {
     /// Inserted and deleted rows.
     pub changes: Rc<RefCell<Vec<(RelId, Row, Diff)>>>,
     /// Rule names and messages.

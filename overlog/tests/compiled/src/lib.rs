@@ -11,11 +11,11 @@
 
 #[path = "../suite"]
 mod suite {
-    pub mod compare;
-    pub mod generator;
+    pub(crate) mod compare;
+    pub(crate) mod generator;
     #[macro_use]
-    pub mod harness;
-    pub mod subject;
+    pub(crate) mod harness;
+    pub(crate) mod subject;
 }
 
 #[allow(
@@ -109,7 +109,7 @@ fn on_demand_views_and_range_scans_match_the_oracle() {
     let program = Arc::new(check(text).unwrap());
     for seed in 0..50 {
         let steps = steps_of_views(seed);
-        agree::<overlog::oracle::Node, Compiled>(&program, &program, &steps)
+        agree::<overlog_oracle::Node, Compiled>(&program, &program, &steps)
             .unwrap_or_else(|why| panic!("inputs {seed}\n{why}"));
     }
     // And no rule was interpreted.
@@ -156,7 +156,7 @@ fn compiled_rules_match_the_interpreter() {
 #[test]
 fn compiled_rules_match_the_oracle() {
     for_all(|program, seed| {
-        agree::<overlog::oracle::Node, Compiled>(program, program, &steps(program, &inputs(seed)))
+        agree::<overlog_oracle::Node, Compiled>(program, program, &steps(program, &inputs(seed)))
     });
 }
 

@@ -3,10 +3,11 @@
 use super::super::compare::Seen;
 use super::Tree;
 use overlog::ir::{AggOp, Aggregate, Arg, Expr, HeadArg, RelId, Rule, Term};
-use overlog::{Row, Value, compile_query, oracle};
+use overlog::{Row, Value, compile_query};
+use overlog_oracle as oracle;
 use std::collections::BTreeSet;
 
-pub struct Verifier<'a> {
+pub(crate) struct Verifier<'a> {
     oracle: &'a oracle::Node,
     seen: &'a mut Seen,
     /// Rows whose proof is complete.
@@ -14,7 +15,7 @@ pub struct Verifier<'a> {
 }
 
 impl<'a> Verifier<'a> {
-    pub fn new(oracle: &'a oracle::Node, seen: &'a mut Seen) -> Verifier<'a> {
+    pub(crate) fn new(oracle: &'a oracle::Node, seen: &'a mut Seen) -> Verifier<'a> {
         Verifier {
             oracle,
             seen,
@@ -22,7 +23,7 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    pub fn roots(&mut self, trees: &[Tree]) {
+    pub(crate) fn roots(&mut self, trees: &[Tree]) {
         for tree in trees {
             assert_ne!(tree.kind, "unknown", "{tree:?}");
             tree.children

@@ -13,7 +13,7 @@ const BUFFERED_LINES: usize = 256;
 const MAX_LINE_BYTES: usize = 64 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-pub enum Request {
+pub(crate) enum Request {
     Events(Vec<(RelId, Row)>),
     Dump(RelId),
 }
@@ -51,7 +51,7 @@ fn read_line(input: &mut impl BufRead) -> Option<Vec<u8>> {
 }
 
 /// The lines that are not blank, with their numbers.
-pub fn read_stdin() -> anyhow::Result<mpsc::Receiver<(u64, Vec<u8>)>> {
+pub(crate) fn read_stdin() -> anyhow::Result<mpsc::Receiver<(u64, Vec<u8>)>> {
     let (sender, receiver) = mpsc::channel(BUFFERED_LINES);
     let read = move || {
         let mut stdin = std::io::stdin().lock();
@@ -107,7 +107,7 @@ fn event(program: &Program, me: &Value, event: &Event) -> Result<(RelId, Row), S
 }
 
 /// The ID of a line, if it has one, and its request.
-pub fn parse(
+pub(crate) fn parse(
     program: &Program,
     me: &Value,
     line: &[u8],
@@ -148,7 +148,7 @@ pub fn parse(
 }
 
 /// A line for a row of the relation or invariant `name`.
-pub fn row(key: &str, name: &str, row: &Row) -> String {
+pub(crate) fn row(key: &str, name: &str, row: &Row) -> String {
     let values = Vec::from_iter(row.values().iter().map(to_json));
     format!("{}\n", json!({ key: name, "values": values }))
 }

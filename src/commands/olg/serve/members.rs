@@ -6,7 +6,7 @@ use overlog::Value;
 use overlog_analysis::DISK;
 use std::path::Path;
 
-pub struct Members {
+pub(crate) struct Members {
     /// Names and network addresses.
     pub all: Vec<(String, String)>,
     /// The index of this node.
@@ -14,7 +14,7 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn read(path: &Path, node: &str) -> anyhow::Result<Members> {
+    pub(crate) fn read(path: &Path, node: &str) -> anyhow::Result<Members> {
         let file = path.display();
         let text = boomfs_io::text::read(path).with_context(|| format!("cannot read {file}"))?;
         let mut all = Vec::<(String, String)>::new();
@@ -48,19 +48,19 @@ impl Members {
         }
     }
 
-    pub fn index(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn index(&self, name: &[u8]) -> Option<usize> {
         self.all.iter().position(|(own, _)| own.as_bytes() == name)
     }
 
     /// A node's name and network address.
-    pub fn get(&self, index: usize) -> (&str, &str) {
+    pub(crate) fn get(&self, index: usize) -> (&str, &str) {
         self.all
             .get(index)
             .map_or(("", ""), |(name, address)| (name, address))
     }
 
     /// This node in location columns.
-    pub fn address(&self) -> Value {
+    pub(crate) fn address(&self) -> Value {
         Value::addr(self.get(self.me).0)
     }
 }

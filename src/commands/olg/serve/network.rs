@@ -39,7 +39,7 @@ const MAX_UNAUTHENTICATED: (usize, usize) = (256, 64);
 /// The number of different warnings that are printed.
 const MAX_WARNINGS: usize = 1_000;
 
-pub type Rows = Vec<(RelId, Row)>;
+pub(crate) type Rows = Vec<(RelId, Row)>;
 
 struct Shared {
     io: Io,
@@ -62,7 +62,7 @@ struct Queue {
     backlog: Arc<Backlog>,
 }
 
-pub struct Network {
+pub(crate) struct Network {
     /// Where the node listens.
     pub address: String,
     shared: Arc<Shared>,
@@ -92,7 +92,7 @@ fn authority(io: &Io, path: &Path) -> std::io::Result<Authority> {
 
 fn principal(name: &str) -> Principal {
     Principal {
-        part: ROLE.to_owned(),
+        role: ROLE.to_owned(),
         number: digest_number(name.as_bytes()),
     }
 }
@@ -255,7 +255,7 @@ impl Shared {
 }
 
 impl Network {
-    pub async fn start(
+    pub(crate) async fn start(
         members: &Arc<Members>,
         program: &Arc<Program>,
         canonical: &str,
@@ -314,7 +314,7 @@ impl Network {
     }
 
     /// Queues rows that arrive together or not at all.
-    pub fn send(&self, peer: usize, rows: &Rows) {
+    pub(crate) fn send(&self, peer: usize, rows: &Rows) {
         let Some(queue) = self.queues.get(peer) else {
             return;
         };
@@ -341,7 +341,7 @@ impl Network {
         let _ = queue.batches.send(batch);
     }
 
-    pub fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.queues.iter().any(|Queue { backlog, .. }| {
             backlog.is_connected.load(Ordering::Relaxed)
                 && backlog.bytes.load(Ordering::Relaxed) >= CONGESTED_BYTES
@@ -349,7 +349,7 @@ impl Network {
     }
 
     /// The next batch from any peer. Canceling this loses nothing.
-    pub async fn receive(&mut self) -> Option<Rows> {
+    pub(crate) async fn receive(&mut self) -> Option<Rows> {
         self.received.recv().await
     }
 }

@@ -7,13 +7,13 @@ use tokio::task::{JoinHandle, spawn_blocking};
 const MAX_PENDING_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
-pub struct Stdout {
+pub(crate) struct Stdout {
     pending: String,
     writing: Option<JoinHandle<anyhow::Result<bool>>>,
 }
 
 impl Stdout {
-    pub fn print(&mut self, text: &str) {
+    pub(crate) fn print(&mut self, text: &str) {
         self.pending += text;
         if self.writing.is_none() && !self.pending.is_empty() {
             let text = std::mem::take(&mut self.pending);
@@ -21,17 +21,17 @@ impl Stdout {
         }
     }
 
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.pending.len() >= MAX_PENDING_BYTES
     }
 
     /// Waits for the current write, and starts the next. Returns whether stdout still has a reader. Canceling this
     /// loses nothing.
-    pub async fn written(&mut self) -> anyhow::Result<bool> {
+    pub(crate) async fn written(&mut self) -> anyhow::Result<bool> {
         let Some(writing) = &mut self.writing else {
             return Ok(true);
         };
@@ -42,7 +42,7 @@ impl Stdout {
     }
 
     /// Waits until everything is written, or the reader is gone.
-    pub async fn flush(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn flush(&mut self) -> anyhow::Result<()> {
         while self.is_writing() && self.written().await? {}
         Ok(())
     }

@@ -26,7 +26,7 @@ const CHANGE_OVERHEAD: usize = 17;
 /// Their rows always come from the list of nodes.
 const HOST_TABLES: [&str; 2] = ["sim_node", "sim_self"];
 
-pub struct Storage {
+pub(crate) struct Storage {
     store: Store,
     /// The bytes that can be logged before the next checkpoint.
     budget: usize,
@@ -106,7 +106,7 @@ async fn read_tables(
 
 impl Storage {
     /// Loads the stored rows into a node that has not started. Also returns whether nothing was stored.
-    pub async fn open(
+    pub(crate) async fn open(
         io: &Io,
         path: &Path,
         name: &str,
@@ -163,7 +163,7 @@ impl Storage {
 
     /// Returns the entry that must be on disk before a run with these changes has an effect. A checkpoint that is due
     /// must be written before that, and before the next run.
-    pub fn append(&mut self, program: &Program, changes: Vec<Change>) -> u64 {
+    pub(crate) fn append(&mut self, program: &Program, changes: Vec<Change>) -> u64 {
         let entry = Entry::from_iter(changes.into_iter().map(|change| record::Change {
             table: program.relation(change.rel).name.clone(),
             insert: change.insert,
@@ -185,15 +185,15 @@ impl Storage {
         }
     }
 
-    pub fn durable(&self) -> u64 {
+    pub(crate) fn durable(&self) -> u64 {
         self.store.log.durable()
     }
 
-    pub fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.store.log.is_behind()
     }
 
-    pub async fn wait_durable(&self, entry: u64) -> anyhow::Result<()> {
+    pub(crate) async fn wait_durable(&self, entry: u64) -> anyhow::Result<()> {
         self.store
             .log
             .wait_durable(entry)
@@ -201,7 +201,7 @@ impl Storage {
             .map_err(|e| explain(&e))
     }
 
-    pub async fn checkpoint_if_due(&mut self, node: &mut Node) -> anyhow::Result<()> {
+    pub(crate) async fn checkpoint_if_due(&mut self, node: &mut Node) -> anyhow::Result<()> {
         match self.budget {
             0 => self.checkpoint(node).await,
             _ => Ok(()),
@@ -209,7 +209,7 @@ impl Storage {
     }
 
     /// Saves all durable tables, and removes the log that they replace. The node waits meanwhile.
-    pub async fn checkpoint(&mut self, node: &mut Node) -> anyhow::Result<()> {
+    pub(crate) async fn checkpoint(&mut self, node: &mut Node) -> anyhow::Result<()> {
         let (program, entry) = (Arc::clone(node.program()), self.store.log.appended());
         self.wait_durable(entry).await?;
         let mut tables = durable_tables(&program);
@@ -231,7 +231,7 @@ impl Storage {
         self.store.prune().await.map_err(|e| explain(&e))
     }
 
-    pub async fn close(&self) -> anyhow::Result<()> {
+    pub(crate) async fn close(&self) -> anyhow::Result<()> {
         self.store.log.close().await.map_err(|e| explain(&e))
     }
 }

@@ -1,7 +1,7 @@
 //! Leader discovery and failover.
 
 use super::*;
-use crate::fake::{ALIAS, NAMENODE, OTHERS};
+use crate::tests::fake::{ALIAS, NAMENODE, OTHERS};
 use crate::{Config, Error, errno};
 use boomfs_wire::{Failure, NodeId, Op};
 use std::time::Duration;

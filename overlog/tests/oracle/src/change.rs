@@ -1,29 +1,29 @@
 //! The end of a tick: deletions, then insertions, then updates of one table.
 
-use super::head::{Cell, Errors};
-use super::rel::{Tuple, project};
-use crate::ir::{RelId, Relation};
-use crate::semantics::{merge, sum};
-use crate::value::Value;
+use crate::head::{Cell, Errors};
+use crate::rel::{Tuple, project};
+use overlog::ir::{RelId, Relation};
+use overlog::semantics::{merge, sum};
+use overlog::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct PendingChanges {
-    pub(super) deletes: Vec<Vec<Cell>>,
-    pub(super) inserts: BTreeSet<Tuple>,
+pub(crate) struct PendingChanges {
+    pub(crate) deletes: Vec<Vec<Cell>>,
+    pub(crate) inserts: BTreeSet<Tuple>,
     /// With the names of their rules.
-    pub(super) updates: Vec<(String, Vec<Cell>)>,
+    pub(crate) updates: Vec<(String, Vec<Cell>)>,
 }
 
-pub(super) type PendingByTable = BTreeMap<RelId, PendingChanges>;
+pub(crate) type PendingByTable = BTreeMap<RelId, PendingChanges>;
 
 /// Table, winner, loser.
-pub(super) type Conflicts = BTreeSet<(String, Vec<Value>, Vec<Value>)>;
+pub(crate) type Conflicts = BTreeSet<(String, Vec<Value>, Vec<Value>)>;
 
 type ByKey = BTreeMap<Vec<Value>, Vec<Value>>;
 
 /// The table's rows after the tick.
-pub(super) fn apply(
+pub(crate) fn apply(
     relation: &Relation,
     stored: &BTreeSet<Tuple>,
     wanted: &PendingChanges,
@@ -73,7 +73,7 @@ fn insert(
 }
 
 /// Merges rows into those with their keys, column by column.
-pub(super) fn merge_rows<'a>(
+pub(crate) fn merge_rows<'a>(
     relation: &Relation,
     more: impl Iterator<Item = &'a Tuple>,
     rows: &mut ByKey,

@@ -18,7 +18,7 @@ fn failure(errno: i32, message: &str) -> Failure {
 
 impl Fake {
     /// Starts a NameNode. All of them share one state, as if replication were instant.
-    pub async fn start_namenode(&self, addr: &str) {
+    pub(crate) async fn start_namenode(&self, addr: &str) {
         let host = addr.split(':').next().unwrap().to_owned();
         let listener = self.world.node(&host).listen(addr).await.unwrap();
         let fake = self.clone();
@@ -296,7 +296,7 @@ impl State {
         }
     }
 
-    pub fn attr(&self, ino: Ino) -> Attr {
+    pub(crate) fn attr(&self, ino: Ino) -> Attr {
         let file = &self.files[&ino];
         Attr {
             ino,

@@ -4,11 +4,12 @@ mod budgets;
 mod data;
 mod delegations;
 mod failover;
+mod fake;
 mod model;
 mod recall;
 mod session;
 
-use crate::fake::Fake;
+use crate::tests::fake::Fake;
 use crate::{At, Attr, Caller, Client, CreateFile, FileWriter, Ino};
 use boomfs_io::pattern;
 use bytes::Bytes;

@@ -33,7 +33,7 @@ fn failed(errno: i32, message: &str) -> Failure {
 }
 
 impl Fake {
-    pub async fn start_datanode(&self, node: NodeId) {
+    pub(crate) async fn start_datanode(&self, node: NodeId) {
         let listener = self
             .world
             .node(&format!("dn{node}"))

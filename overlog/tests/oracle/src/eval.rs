@@ -1,14 +1,14 @@
 //! Expressions, evaluated over the variables of a binding.
 
-use crate::functions::Function;
-use crate::ir::{BinaryOp, Expr, UnaryOp, VarId};
-use crate::value::Value;
+use overlog::functions::Function;
+use overlog::ir::{BinaryOp, Expr, UnaryOp, VarId};
+use overlog::value::Value;
 
 /// The values of a rule's variables; `None` if unbound.
-pub(super) type Vars = [Option<Value>];
+pub(crate) type Vars = [Option<Value>];
 
 /// All variables of the expression are bound.
-pub(super) fn ready(e: &Expr, vars: &Vars) -> bool {
+pub(crate) fn ready(e: &Expr, vars: &Vars) -> bool {
     match e {
         Expr::Const(_) => true,
         Expr::Var(v) => lookup(*v, vars).is_some(),
@@ -19,11 +19,11 @@ pub(super) fn ready(e: &Expr, vars: &Vars) -> bool {
     }
 }
 
-pub(super) fn lookup(v: VarId, vars: &Vars) -> Option<&Value> {
+pub(crate) fn lookup(v: VarId, vars: &Vars) -> Option<&Value> {
     vars.get(v.0 as usize)?.as_ref()
 }
 
-pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Value, String> {
+pub(crate) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Value, String> {
     let go = |x: &Expr| eval(x, vars, functions);
     match e {
         Expr::Const(c) => Ok(c.value().clone()),
@@ -76,7 +76,7 @@ pub(super) fn eval(e: &Expr, vars: &Vars, functions: &[Function]) -> Result<Valu
     }
 }
 
-pub(super) fn truth(v: &Value) -> Result<bool, String> {
+pub(crate) fn truth(v: &Value) -> Result<bool, String> {
     v.as_bool()
         .ok_or_else(|| format!("expected a bool, found {v}"))
 }

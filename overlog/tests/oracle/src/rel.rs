@@ -1,28 +1,28 @@
 //! Rows of one relation, as a sorted set.
 
-use crate::ir::RelId;
-use crate::value::Value;
+use overlog::ir::RelId;
+use overlog::value::Value;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-pub(super) type Tuple = Rc<[Value]>;
+pub(crate) type Tuple = Rc<[Value]>;
 
 /// The current rows of each relation.
-pub(super) type World = Vec<Rc<Rel>>;
+pub(crate) type World = Vec<Rc<Rel>>;
 
 type Index = BTreeMap<Vec<Value>, Vec<Tuple>>;
 
 /// A set of rows that does not change.
 #[derive(Default)]
-pub(super) struct Rel {
-    pub(super) rows: BTreeSet<Tuple>,
+pub(crate) struct Rel {
+    pub(crate) rows: BTreeSet<Tuple>,
     /// Indexes that are built on first use.
     memo: RefCell<BTreeMap<Vec<usize>, Rc<Index>>>,
 }
 
 impl Rel {
-    pub(super) fn new(rows: BTreeSet<Tuple>) -> Rc<Rel> {
+    pub(crate) fn new(rows: BTreeSet<Tuple>) -> Rc<Rel> {
         Rc::new(Rel {
             rows,
             memo: RefCell::default(),
@@ -30,7 +30,7 @@ impl Rel {
     }
 
     /// Rows that have these values in these columns (ascending).
-    pub(super) fn matching(&self, columns: &[usize], values: &[Value]) -> Vec<Tuple> {
+    pub(crate) fn matching(&self, columns: &[usize], values: &[Value]) -> Vec<Tuple> {
         if columns.is_empty() {
             return self.rows.iter().cloned().collect();
         }
@@ -53,20 +53,20 @@ impl Rel {
     }
 }
 
-pub(super) fn project(row: &[Value], columns: &[usize]) -> Vec<Value> {
+pub(crate) fn project(row: &[Value], columns: &[usize]) -> Vec<Value> {
     columns
         .iter()
         .filter_map(|c| row.get(*c).cloned())
         .collect()
 }
 
-pub(super) fn rel(world: &World, id: RelId) -> &Rel {
+pub(crate) fn rel(world: &World, id: RelId) -> &Rel {
     #[allow(clippy::indexing_slicing)] // a world has an entry for each relation of the program
     &world[id.0 as usize]
 }
 
 /// Replaces the relation's rows.
-pub(super) fn put(world: &mut World, id: RelId, rows: BTreeSet<Tuple>) {
+pub(crate) fn put(world: &mut World, id: RelId, rows: BTreeSet<Tuple>) {
     if let Some(slot) = world.get_mut(id.0 as usize) {
         *slot = Rel::new(rows);
     }

@@ -29,7 +29,7 @@ fn closed_file_is_stored_before_leaving_delegated_directory() {
     fake.world.run(async {
         fake.start().await;
         let (client, caller) = (fake.client().await, root());
-        client.borrow_directories();
+        client.delegate_new();
         for (name, links, no_replace) in [
             ("moved", false, false),
             ("moved if free", false, true),
@@ -57,7 +57,7 @@ fn closed_file_is_stored_before_leaving_delegated_directory() {
 #[test]
 fn flush_waits_for_background_closes() {
     with_client(54, 3, 4096, async |fake, client| {
-        client.borrow_directories();
+        client.delegate_new();
         let (_, writer, closing) = closed_behind(&client).await;
         let settling = client.settle_closed();
         tokio::pin!(settling);
@@ -85,7 +85,7 @@ fn an_unlock_waits_for_background_closes() {
         };
         let locking = client.lock(locked, by, lock, None).await.unwrap();
         assert!(matches!(locking, LockOutcome::Taken(_)), "{locking:?}");
-        client.borrow_directories();
+        client.delegate_new();
         let (_, writer, closing) = closed_behind(&client).await;
         let unlocking = client.unlock(locked, by.owner, 0, 9);
         tokio::pin!(unlocking);

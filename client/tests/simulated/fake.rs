@@ -12,15 +12,15 @@ use boomfs_wire::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-pub const NAMENODE: &str = "nn:7000";
+pub(crate) const NAMENODE: &str = "nn:7000";
 /// The other NameNodes of a cluster of three.
-pub const OTHERS: [&str; 2] = ["nn2:7000", "nn3:7000"];
+pub(crate) const OTHERS: [&str; 2] = ["nn2:7000", "nn3:7000"];
 /// A second address of the second NameNode.
-pub const ALIAS: &str = "nn2:7001";
+pub(crate) const ALIAS: &str = "nn2:7001";
 
 /// One replica.
 #[derive(Clone, Debug, Default)]
-pub struct Replica {
+pub(crate) struct Replica {
     pub generation: Generation,
     pub data: Vec<u8>,
     /// What a power cut would leave.
@@ -30,7 +30,7 @@ pub struct Replica {
 
 /// One DataNode.
 #[derive(Default)]
-pub struct DataNode {
+pub(crate) struct DataNode {
     pub dead: bool,
     /// Dies in the middle of its n-th packet from now (0: the next).
     pub dies_at_packet: Option<u64>,
@@ -45,7 +45,7 @@ pub struct DataNode {
 }
 
 #[derive(Clone, Debug)]
-pub struct Block {
+pub(crate) struct Block {
     pub id: BlockId,
     pub generation: Generation,
     pub reserved: Generation,
@@ -54,7 +54,7 @@ pub struct Block {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct File {
+pub(crate) struct File {
     pub size: u64,
     pub block_size: u64,
     pub mtime_ns: i64,
@@ -65,7 +65,7 @@ pub struct File {
 }
 
 #[derive(Default)]
-pub struct Session {
+pub(crate) struct Session {
     pub applied: u64,
     pub answers: BTreeMap<u64, FromNameNode>,
     pub open: Vec<Ino>,
@@ -73,7 +73,7 @@ pub struct Session {
 }
 
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     pub nodes: BTreeMap<NodeId, DataNode>,
     pub files: BTreeMap<Ino, File>,
     pub names: BTreeMap<Vec<u8>, Ino>,
@@ -126,7 +126,7 @@ pub struct State {
 
 /// The whole cluster.
 #[derive(Clone)]
-pub struct Fake {
+pub(crate) struct Fake {
     pub world: World,
     state: Arc<Mutex<State>>,
     /// Signals a new leader or a recall.
@@ -134,7 +134,7 @@ pub struct Fake {
 }
 
 impl Fake {
-    pub fn new(seed: u64, nodes: u64, block_size: u64) -> Fake {
+    pub(crate) fn new(seed: u64, nodes: u64, block_size: u64) -> Fake {
         let state = State {
             nodes: (1..=nodes)
                 .map(|node| (NodeId(node), DataNode::default()))
@@ -161,13 +161,13 @@ impl Fake {
     }
 
     /// All three NameNodes.
-    pub fn namenodes() -> Vec<String> {
+    pub(crate) fn namenodes() -> Vec<String> {
         let all = [NAMENODE].into_iter().chain(OTHERS);
         all.map(str::to_owned).collect()
     }
 
     /// Makes `host` the leader. An empty string leaves the cluster without one.
-    pub fn elect(&self, host: &str) {
+    pub(crate) fn elect(&self, host: &str) {
         let ballot = {
             let mut state = self.state();
             state.ballot += 1;
@@ -179,18 +179,18 @@ impl Fake {
     }
 
     /// A client of all three.
-    pub async fn client_of_three(&self) -> Client {
+    pub(crate) async fn client_of_three(&self) -> Client {
         let config = Config::new(Fake::namenodes(), "test");
         Client::connect(self.world.node("client"), config)
             .await
             .unwrap()
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
-    pub fn addr(node: NodeId) -> NodeAddr {
+    pub(crate) fn addr(node: NodeId) -> NodeAddr {
         NodeAddr {
             node,
             addr: format!("dn{node}:9000"),
@@ -198,7 +198,7 @@ impl Fake {
     }
 
     /// Starts all servers.
-    pub async fn start(&self) {
+    pub(crate) async fn start(&self) {
         self.start_namenode(NAMENODE).await;
         let nodes: Vec<NodeId> = self.state().nodes.keys().copied().collect();
         for node in nodes {
@@ -206,7 +206,7 @@ impl Fake {
         }
     }
 
-    pub async fn client(&self) -> Client {
+    pub(crate) async fn client(&self) -> Client {
         let config = Config::new(vec![NAMENODE.to_owned()], "test");
         Client::connect(self.world.node("client"), config)
             .await
@@ -214,7 +214,7 @@ impl Fake {
     }
 
     /// The bytes of a file as its committed members hold them; all of them have to agree.
-    pub fn contents(&self, ino: Ino) -> Vec<u8> {
+    pub(crate) fn contents(&self, ino: Ino) -> Vec<u8> {
         let state = self.state();
         let file = &state.files[&ino];
         let mut contents = vec![0; file.size as usize];
@@ -247,7 +247,7 @@ impl Fake {
     }
 
     /// All committed members have all bytes on disk.
-    pub fn all_on_disk(&self, ino: Ino) -> bool {
+    pub(crate) fn all_on_disk(&self, ino: Ino) -> bool {
         let state = self.state();
         state.files[&ino].blocks.values().all(|block| {
             block.members.iter().all(|member| {
@@ -258,7 +258,7 @@ impl Fake {
     }
 
     /// Waits in virtual time until something holds.
-    pub async fn until(&self, what: &str, holds: impl Fn(&State) -> bool) {
+    pub(crate) async fn until(&self, what: &str, holds: impl Fn(&State) -> bool) {
         let io = self.world.node("client");
         for _ in 0..60_000 {
             if holds(&self.state()) {

@@ -1,5 +1,6 @@
 //! A naive reference evaluator for testing the engine. It uses nested loops, recomputes views from scratch and shares
 //! no planning code with the engine. It suits only small states.
+#![doc(hidden)]
 
 mod body;
 mod change;
@@ -9,22 +10,22 @@ mod rel;
 mod tick;
 mod views;
 
-use crate::api::{Change, Message, Options, Output, RunError, Time, check_input};
-use crate::check::CompiledQuery;
-use crate::functions::Function;
-use crate::ir::{Action, Program, RelId, RelKind, Rule, TableClass};
-use crate::packed::Row;
-use crate::plan::graph;
-use crate::value::Value;
 use body::Solver;
 use change::Conflicts;
 use head::{Errors, tuples};
+use overlog::api::{Change, Message, Options, Output, RunError, Time, check_input};
+use overlog::check::CompiledQuery;
+use overlog::functions::Function;
+use overlog::ir::{Action, Program, RelId, RelKind, Rule, TableClass};
+use overlog::packed::Row;
+use overlog::plan::graph;
+use overlog::value::Value;
 use rel::{Rel, Tuple, World, put, rel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use views::{Limits, ViewStatus, Views, cycle, ids};
 
-pub use crate::semantics::{Component, aggregate, components, merge, reads};
+use overlog::semantics::{Component, components, reads};
 
 type Events = BTreeMap<RelId, BTreeSet<Tuple>>;
 

@@ -1,31 +1,31 @@
 //! Bodies of rules: all bindings that make the terms hold, by nested loops.
 
-use super::eval::{Vars, eval, lookup, ready, truth};
-use super::rel::{World, rel};
-use crate::functions::Function;
-use crate::ir::{Aggregate, Arg, Atom, Expr, Term, VarId};
-use crate::semantics::aggregate;
-use crate::value::Value;
+use crate::eval::{Vars, eval, lookup, ready, truth};
+use crate::rel::{World, rel};
+use overlog::functions::Function;
+use overlog::ir::{Aggregate, Arg, Atom, Expr, Term, VarId};
+use overlog::semantics::aggregate;
+use overlog::value::Value;
 
 /// The relations and functions that a body can use.
-pub(super) struct Solver<'a> {
-    pub(super) world: &'a World,
-    pub(super) functions: &'a [Function],
+pub(crate) struct Solver<'a> {
+    pub(crate) world: &'a World,
+    pub(crate) functions: &'a [Function],
 }
 
 /// The values of variables. After an error, evaluation continues with the failed term's variables unbound, because the
 /// error is reported only if the rest of the body holds.
 #[derive(Clone)]
-pub(super) struct Binding {
-    pub(super) vars: Vec<Option<Value>>,
+pub(crate) struct Binding {
+    pub(crate) vars: Vec<Option<Value>>,
     /// Why the binding is dropped.
-    pub(super) errors: Vec<String>,
+    pub(crate) errors: Vec<String>,
     /// Errors in nested bodies. They do not drop this binding.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Binding {
-    pub(super) fn new(vars: usize) -> Binding {
+    pub(crate) fn new(vars: usize) -> Binding {
         Binding {
             vars: vec![None; vars],
             errors: Vec::new(),
@@ -52,7 +52,7 @@ impl Binding {
 
 impl Solver<'_> {
     /// Calls `found` for each combination of rows that makes all terms hold.
-    pub(super) fn solve(&self, terms: &[Term], start: Binding, found: &mut dyn FnMut(&Binding)) {
+    pub(crate) fn solve(&self, terms: &[Term], start: Binding, found: &mut dyn FnMut(&Binding)) {
         for term in terms {
             if let Term::Atom(atom) = term
                 && rel(self.world, atom.rel).rows.is_empty()

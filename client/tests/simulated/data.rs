@@ -3,7 +3,7 @@
 mod reads;
 
 use super::*;
-use crate::fake::NAMENODE;
+use crate::tests::fake::NAMENODE;
 use crate::{Config, Error, Ino, Op, SetAttr, SetTime, errno, limits};
 use boomfs_wire::{Generation, NodeId};
 use std::time::Duration;

@@ -1,39 +1,39 @@
 //! Views, computed from scratch whenever something that they read has changed.
 
-use super::body::Solver;
-use super::change::merge_rows;
-use super::head::{Errors, tuples};
-use super::rel::{Tuple, World, put, rel};
-use crate::api::RunError;
-use crate::ir::{Action, Program, RelId, RelKind, Rule, RuleId, Term};
-use crate::plan::graph::restless;
-use crate::semantics::{Component, components, reads};
+use crate::body::Solver;
+use crate::change::merge_rows;
+use crate::head::{Errors, tuples};
+use crate::rel::{Tuple, World, put, rel};
+use overlog::api::RunError;
+use overlog::ir::{Action, Program, RelId, RelKind, Rule, RuleId, Term};
+use overlog::plan::graph::restless;
+use overlog::semantics::{Component, components, reads};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// All views of a program, each component after those it reads.
-pub(super) struct Views {
+pub(crate) struct Views {
     components: Vec<Component>,
     /// Which components are computed in every tick; the others on demand.
     live: Vec<bool>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct ViewStatus {
-    pub(super) errors: BTreeMap<usize, Errors>,
+pub(crate) struct ViewStatus {
+    pub(crate) errors: BTreeMap<usize, Errors>,
     /// Unavailable views, with the reason: they or their inputs did not converge. They retain their last valid rows.
-    pub(super) off: BTreeMap<RelId, String>,
+    pub(crate) off: BTreeMap<RelId, String>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// The iteration limit for kept views.
-    pub(super) rounds: u64,
+    pub(crate) rounds: u64,
     /// The row and iteration limit for on-demand views.
-    pub(super) rows: u64,
+    pub(crate) rows: u64,
 }
 
 impl Views {
-    pub(super) fn new(program: &Program) -> Result<Views, RunError> {
+    pub(crate) fn new(program: &Program) -> Result<Views, RunError> {
         let all: BTreeSet<RelId> = ids(program)
             .filter(|id| program.relation(*id).is_view())
             .collect();
@@ -57,7 +57,7 @@ impl Views {
     }
 
     /// Recomputes the live views that depend on `changed`, and adds those whose rows change to it.
-    pub(super) fn refresh(
+    pub(crate) fn refresh(
         &self,
         program: &Program,
         world: &mut World,
@@ -72,7 +72,7 @@ impl Views {
         }
     }
 
-    pub(super) fn refresh_all(
+    pub(crate) fn refresh_all(
         &self,
         program: &Program,
         world: &mut World,
@@ -97,7 +97,7 @@ impl Views {
     ///
     /// # Errors
     /// One of the views is unavailable.
-    pub(super) fn demand(
+    pub(crate) fn demand(
         &self,
         program: &Program,
         world: &mut World,
@@ -118,7 +118,7 @@ impl Views {
     }
 
     /// The reason, if a body depends on an unavailable view.
-    pub(super) fn why_unknown(&self, body: &[Term], known: &ViewStatus) -> Option<String> {
+    pub(crate) fn why_unknown(&self, body: &[Term], known: &ViewStatus) -> Option<String> {
         if known.off.is_empty() {
             return None;
         }
@@ -164,16 +164,16 @@ fn renew(
     }
 }
 
-pub(super) fn ids(program: &Program) -> impl Iterator<Item = RelId> {
+pub(crate) fn ids(program: &Program) -> impl Iterator<Item = RelId> {
     (0..).map(RelId).zip(&program.relations).map(|(id, _)| id)
 }
 
-pub(super) fn cycle(program: &Program, rule: RuleId) -> RunError {
+pub(crate) fn cycle(program: &Program, rule: RuleId) -> RunError {
     let name = rule_of(program, rule).map_or_else(String::new, |r| r.name.clone());
     RunError::plan(&name, "it is recursive through negation or aggregation")
 }
 
-pub(super) fn rule_of(program: &Program, id: RuleId) -> Option<&Rule> {
+pub(crate) fn rule_of(program: &Program, id: RuleId) -> Option<&Rule> {
     program.rules.get(id.0 as usize)
 }
 

@@ -1,20 +1,20 @@
 //! One tick: computes the fixpoint of the event rules, then applies the table changes.
 
-use super::body::Solver;
-use super::change::{PendingByTable, PendingChanges, apply};
-use super::head::{heads, tuples};
-use super::rel::{Tuple, World, put, rel};
-use super::views::{ids, rule_of};
-use super::{Events, Node, State, TickOutput, limits};
-use crate::api::{Message, RunError, Time};
-use crate::ir::{Action, RelId, RelKind, Rule, Term};
-use crate::packed::Row;
-use crate::semantics::{Component, reads};
-use crate::value::Value;
+use crate::body::Solver;
+use crate::change::{PendingByTable, PendingChanges, apply};
+use crate::head::{heads, tuples};
+use crate::rel::{Tuple, World, put, rel};
+use crate::views::{ids, rule_of};
+use crate::{Events, Node, State, TickOutput, limits};
+use overlog::api::{Message, RunError, Time};
+use overlog::ir::{Action, RelId, RelKind, Rule, Term};
+use overlog::packed::Row;
+use overlog::semantics::{Component, reads};
+use overlog::value::Value;
 use std::collections::BTreeSet;
 
 impl Node {
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &self,
         state: &mut State,
         events: Events,
@@ -264,7 +264,7 @@ impl Node {
             .any(|rule| !rule.body.iter().any(lacks_rows))
     }
 
-    pub(super) fn change_tables(
+    pub(crate) fn change_tables(
         &self,
         world: &mut World,
         wanted: &PendingByTable,
@@ -290,7 +290,7 @@ impl Node {
     }
 
     /// Errors, conflicts and violations are events of the next tick, if a rule reads them.
-    pub(super) fn report(&self, done: &mut TickOutput) {
+    pub(crate) fn report(&self, done: &mut TickOutput) {
         let text = |s: &String| Value::str(s);
         let errors = done
             .errors
@@ -324,13 +324,13 @@ impl Node {
     }
 
     /// The facts of tables; durable ones only in a new store.
-    pub(super) fn facts(&self, new: bool) -> PendingByTable {
+    pub(crate) fn facts(&self, new: bool) -> PendingByTable {
         let mut wanted = PendingByTable::new();
         for fact in &self.program.facts {
             let RelKind::Table(class) = &self.program.relation(fact.rel).kind else {
                 continue;
             };
-            if new || *class == crate::ir::TableClass::Volatile {
+            if new || *class == overlog::ir::TableClass::Volatile {
                 let table: &mut PendingChanges = wanted.entry(fact.rel).or_default();
                 table.inserts.insert(fact.row.as_slice().into());
             }

@@ -1,20 +1,20 @@
 //! Evaluates rule heads for each binding or group.
 
-use super::body::{Binding, Solver};
-use super::eval::eval;
-use super::rel::Tuple;
-use crate::functions::Function;
-use crate::ir::{Aggregate, HeadArg, Program, Rule};
-use crate::semantics::aggregate;
-use crate::value::Value;
+use crate::body::{Binding, Solver};
+use crate::eval::eval;
+use crate::rel::Tuple;
+use overlog::functions::Function;
+use overlog::ir::{Aggregate, HeadArg, Program, Rule};
+use overlog::semantics::aggregate;
+use overlog::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rule and message.
-pub(super) type Errors = BTreeSet<(String, String)>;
+pub(crate) type Errors = BTreeSet<(String, String)>;
 
 /// A column of an evaluated head.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cell {
+pub(crate) enum Cell {
     Is(Value),
     /// Any value, or unchanged.
     Any,
@@ -22,7 +22,7 @@ pub(super) enum Cell {
 }
 
 /// The rows of a head that names every column.
-pub(super) fn tuples(
+pub(crate) fn tuples(
     program: &Program,
     rule: &Rule,
     solver: &Solver<'_>,
@@ -40,7 +40,7 @@ pub(super) fn tuples(
 }
 
 /// Evaluates the head for each binding, including duplicates, or for each group if it has aggregates.
-pub(super) fn heads(
+pub(crate) fn heads(
     program: &Program,
     rule: &Rule,
     solver: &Solver<'_>,
