@@ -203,7 +203,7 @@ class Cluster:
     @contextmanager
     def panels(self) -> Iterator[None]:
         """Streams the panels of the console's first page, as a browser does."""
-        panels = json.loads((ROOT / "console/assets/panels.json").read_text())
+        panels = json.loads((ROOT / "cli/console/assets/panels.json").read_text())
         token = self.console.fragment.removeprefix("token=")
         headers = {
             "Authorization": f"Bearer {token}",

@@ -26,7 +26,7 @@ sys.path.append(str(ROOT / "gateway/tests"))
 import table
 from clusters import Boomfs, wait_for
 
-VIEWS = sorted(path.stem for path in (ROOT / "observer/views").iterdir())
+VIEWS = sorted(path.stem for path in (ROOT / "namenode/observer/views").iterdir())
 TOPS = ["p0", "p1", "p2", "p3"]
 NAMENODES = ["nn0", *TOPS[1:]]
 PER_DIRECTORY = 1000

@@ -1,4 +1,4 @@
-//! The HTTP server of each role: tokens, TLS, queries and metrics. The pages are tested in `console/tests`.
+//! The HTTP server of each role: tokens, TLS, queries and metrics. The pages are tested in `cli/console/tests`.
 #![allow(clippy::disallowed_types, reason = "a client of real processes")]
 
 use crate::{MINUTE, test_env};
@@ -15,7 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
-const PANELS: &str = include_str!("../../console/assets/panels.json");
+const PANELS: &str = include_str!("../../cli/console/assets/panels.json");
 
 /// An HTTP/1.0 client, so that responses are not chunked.
 struct Http {
@@ -186,7 +186,7 @@ fn assets_are_embedded_and_requests_are_bounded() -> Result<()> {
     let env = test_env()?;
     let mut namenode = first_namenode(&env, "--http 127.0.0.1:0")?;
     let http = Http::of(&mut namenode)?;
-    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/console/assets"))? {
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/cli/console/assets"))? {
         let entry = entry?;
         let path = format!("/{}", entry.file_name().display()).replace("index.html", "");
         let response = http.with("").get(&path)?;

@@ -9,7 +9,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Top-level modules from bottom to top. All other modules of the crate are below the first.
 const LAYERS: &[(&str, &[&str])] = &[
-    (".", &["commands", "cli"]),
+    ("cli", &["commands", "cli"]),
     (
         "client",
         &[
@@ -217,7 +217,7 @@ fn imports_follow_the_layers_and_form_no_cycle() -> Result<()> {
         .context("no members")?
         .iter()
         .filter_map(toml::Value::as_str);
-    for member in members.chain(["."]) {
+    for member in members.chain(["cli"]) {
         let imports = Crate::read(&Path::new(ROOT).join(member).join("src"))?.imports();
         if let Some((_, layers)) = LAYERS.iter().find(|(name, _)| *name == member) {
             let layer = |module: &str| {

@@ -416,7 +416,7 @@ fn the_first_write_to_a_coded_block_does_not_copy_a_corrupt_part() -> Result<()>
 #[test]
 fn a_coded_file_is_at_risk_in_the_rack_of_its_parts() -> Result<()> {
     with_coded_file("abc", (2, 1), async |scene| {
-        let view = include_str!("../../observer/views/files_at_risk.olg");
+        let view = include_str!("../../namenode/observer/views/files_at_risk.olg");
         let rows: Vec<(String, u32, usize)> = scene.rows(view).await?;
         ensure!(matches!(rows[..], [(_, 1, LENGTH)]), "{rows:?}");
         Ok(())

@@ -3,7 +3,7 @@
 use boomfs_wire::frame::PREFIX;
 
 /// The name and encoding of every message, from the protocol's golden test.
-const GOLDEN: &str = include_str!("../../wire/tests/golden.txt");
+const GOLDEN: &str = include_str!("../../common/wire/tests/golden.txt");
 
 /// Boundary values.
 const LIMITS: [u64; 8] = [

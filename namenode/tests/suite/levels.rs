@@ -372,8 +372,8 @@ fn built_in_queries_use_released_names() {
         .args([
             "src/queries/fsck.olg",
             "src/policy",
-            "../console/assets",
-            "../src",
+            "../cli/console/assets",
+            "../cli/src",
         ])
         .output()
         .unwrap();

@@ -1,4 +1,4 @@
-//! Bugs in the Paxos rules, for the mutation tests and for `analysis/examples/paxos_mutants.rs`.
+//! Bugs in the Paxos rules, for the mutation tests and for `overlog/analysis/examples/paxos_mutants.rs`.
 
 /// A mutation of the rule text.
 pub(crate) struct Mutant {

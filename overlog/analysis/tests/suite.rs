@@ -23,7 +23,12 @@ use std::path::Path;
 
 /// A file of the repository.
 fn file(path: &str) -> Source {
-    files::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+    files::read(
+        &Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../..")
+            .join(path),
+    )
+    .unwrap()
 }
 
 fn source(name: &str, text: &str) -> Source {

@@ -119,7 +119,7 @@ fn dedalus_relations_are_tables_if_they_persist() {
     );
 }
 
-const LIST: &str = "analysis/tests/points_of_order.txt";
+const LIST: &str = "overlog/analysis/tests/points_of_order.txt";
 const UNEXPLAINED: &str = "UNEXPLAINED";
 
 /// The list has a paragraph for each file: `FILE: EXPLANATION`, then its rules on indented lines.

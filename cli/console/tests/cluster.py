@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 BINARY = Path(os.environ.get("BOOMFS", ROOT / "target/debug/boomfs")).resolve()
 DEADLINE_SECONDS = 60
 ANNOUNCEMENT = re.compile(r"(\S+)\n\w+: (http://[^/]+)\S* \(token in (.+)\)\n")
@@ -36,7 +36,7 @@ class Cluster:
         self.run(f"namenode format --data nn --block-size {block_size}")
         self.namenode = self.start(
             "namenode --data nn --listen 127.0.0.1:0 --metrics-interval 5",
-            f"--metrics-queries={ROOT}/console/prometheus/queries",
+            f"--metrics-queries={ROOT}/cli/console/prometheus/queries",
         )
         self.find = f"--namenodes {self.namenode.address}"
         self.datanodes = [

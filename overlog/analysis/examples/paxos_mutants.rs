@@ -3,7 +3,7 @@
 //! Usage: `paxos_mutants SECONDS [PART_OF_A_NAME [STRATEGY...]]`. Each search of each mutant gets that much time.
 #![allow(clippy::disallowed_methods)] // It reads the rules from disk.
 
-#[path = "../../namenode/tests/suite/paxos_mutants.rs"]
+#[path = "../../../namenode/tests/suite/paxos_mutants.rs"]
 mod mutants;
 
 use mutants::Mutant;
@@ -56,7 +56,7 @@ fn copy(to: &Path, mutant: &Mutant) -> std::io::Result<bool> {
         std::fs::create_dir_all(to.join(folder))?;
         for entry in std::fs::read_dir(
             Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("..")
+                .join("../..")
                 .join(folder),
         )? {
             let entry = entry?;

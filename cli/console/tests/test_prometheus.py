@@ -9,7 +9,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 from cluster import DEADLINE_SECONDS, ROOT, Cluster, Node
 
-RULES = ROOT / "console/prometheus"
+RULES = ROOT / "cli/console/prometheus"
 
 
 def scrape(node: Node) -> str:

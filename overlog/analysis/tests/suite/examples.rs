@@ -144,7 +144,7 @@ fn the_examples_are_formatted() {
         "word_count",
     ] {
         for entry in std::fs::read_dir(format!(
-            "{}/../examples/{directory}",
+            "{}/../../examples/{directory}",
             env!("CARGO_MANIFEST_DIR")
         ))
         .unwrap()
