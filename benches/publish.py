@@ -1,4 +1,4 @@
-"""Runs sections of docs/BENCHMARKS.md, and replaces their tables with the output.
+"""Runs sections of docs/internals/BENCHMARKS.md, and replaces their tables with the output.
 
 A section's commands are its `sh` block. Its results start at the line "Measured on".
 If a command fails, the section stays unchanged.
@@ -71,7 +71,9 @@ def tables(output: str) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sections", nargs="*", help="anchors; the default is all")
-    parser.add_argument("--page", type=Path, default=ROOT / "docs/BENCHMARKS.md")
+    parser.add_argument(
+        "--page", type=Path, default=ROOT / "docs/internals/BENCHMARKS.md"
+    )
     args = parser.parse_args()
     known = list(sections(args.page))
     if unknown := [name for name in args.sections if name not in known]:

@@ -15,7 +15,7 @@ pub(crate) struct Cli {
     /// Log more to stderr: -v info, -vv debug, -vvv trace. A filter in BOOMFS_LOG overrides this
     #[arg(short, long, global = true, action = ArgAction::Count, help_heading = GLOBAL)]
     pub verbose: u8,
-    /// Read default options from this TOML file; see docs/INSTALL.md [default: $BOOMFS_CONFIG,
+    /// Read default options from this TOML file; see docs/using/INSTALL.md [default: $BOOMFS_CONFIG,
     /// ~/.config/boomfs/boomfs.toml or /etc/boomfs/boomfs.toml]
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     config: Option<PathBuf>,

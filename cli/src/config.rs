@@ -1,4 +1,4 @@
-//! Options from the environment and the configuration file (docs/INSTALL.md).
+//! Options from the environment and the configuration file (docs/using/INSTALL.md).
 //!
 //! Settings are inserted into the command line, so that each option is declared and parsed in one place.
 //!

@@ -1,7 +1,7 @@
 //! The DataNode: a store of checksummed block replicas, and its server.
 //! This crate is internal and has no supported API.
 //!
-//! * `store` keeps replicas in a data directory; `docs/FORMATS.md` specifies the files.
+//! * `store` keeps replicas in a data directory; `docs/internals/FORMATS.md` specifies the files.
 //! * `server` handles [`boomfs_wire::ToDataNode`]: write pipelines and verified reads.
 //! * `downstream` connects to the next DataNode in a pipeline.
 //! * `block_tokens` verifies block access tokens.

@@ -1,5 +1,6 @@
-//! The label at the end of every part of a stripe (`docs/FORMATS.md`). It names the block, and has a checksum for each
-//! piece of each part. Data that matches its own chunk checksums but is wrong therefore never enters a decoder.
+//! The label at the end of every part of a stripe (`docs/internals/FORMATS.md`). It names the block, and has a checksum
+//! for each piece of each part. Data that matches its own chunk checksums but is wrong therefore never enters a
+//! decoder.
 
 use boomfs_io::trust::digest_number;
 use boomfs_wire::{BlockId, CHUNK, ErasureCode, Generation, PIECE, Stripe, chunk_checksum};

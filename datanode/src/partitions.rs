@@ -40,7 +40,7 @@ impl Partitions {
                     Some(old) if old.cluster != new.cluster && new.namenodes.is_empty() => {}
                     Some(old) if old.cluster != new.cluster => tracing::error!(
                         "not serving the new partition {}: this DataNode has the blocks of an earlier one with that \
-                         number (group {:016x}); see docs/PARTITIONS.md",
+                         number (group {:016x}); see docs/operating/PARTITIONS.md",
                         new.number,
                         old.cluster.0
                     ),

@@ -105,7 +105,7 @@ impl DataNode {
 }
 
 impl ExistingCluster {
-    /// Reads a JSON cluster file; see docs/DRILLS.md.
+    /// Reads a JSON cluster file; see docs/operating/DRILLS.md.
     ///
     /// # Errors
     /// The file is unreadable or invalid, or lists no NameNodes.
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn documented_cluster_file_parses() {
-        let page = include_str!("../../docs/DRILLS.md");
+        let page = include_str!("../../docs/operating/DRILLS.md");
         let from = page.find("```json").unwrap() + "```json".len();
         let text = &page[from..];
         let text = &text[..text.find("```").unwrap()];

@@ -34,7 +34,7 @@ pub struct ScheduledFault {
 }
 
 impl FaultPlan {
-    /// Reads a schedule file; see docs/DRILLS.md.
+    /// Reads a schedule file; see docs/operating/DRILLS.md.
     pub fn read(path: &Path) -> Result<FaultPlan> {
         let what = || format!("schedule {}", path.display());
         let text = boomfs_io::text::read(path).with_context(what)?;
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn documented_schedule_parses() {
-        let page = include_str!("../../docs/DRILLS.md");
+        let page = include_str!("../../docs/operating/DRILLS.md");
         let from = page.find("```text\n").unwrap() + "```text\n".len();
         let text = &page[from..];
         let text = &text[..text.find("```").unwrap()];

@@ -1,4 +1,4 @@
-// Counts words with MapReduce: WordCount INPUT OUTPUT. See docs/HDFS.md for how to run it.
+// Counts words with MapReduce: WordCount INPUT OUTPUT. See docs/using/HDFS.md for how to run it.
 
 import java.io.IOException;
 import org.apache.hadoop.fs.Path;

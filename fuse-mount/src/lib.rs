@@ -1,5 +1,5 @@
-//! The FUSE mount of boomfs. `docs/SEMANTICS.md` lists its guarantees. This crate is internal to boomfs and has no
-//! supported API.
+//! The FUSE mount of boomfs. `docs/using/SEMANTICS.md` lists its guarantees. This crate is internal to boomfs and has
+//! no supported API.
 //!
 //! `Mount::new` checks the mount point, mounts, and reads requests on several threads. A request that must wait, for
 //! example for a NameNode failover, continues as a tokio task and does not block other requests.

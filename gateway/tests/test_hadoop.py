@@ -13,7 +13,7 @@ from clusters import BINARY, Boomfs, Hdfs, Processes
 
 HERE = Path(__file__).resolve().parent
 
-# The calls for which boomfs differs from HDFS 2.7.3, and its results. See docs/HDFS.md.
+# The calls for which boomfs differs from HDFS 2.7.3, and its results. See docs/using/HDFS.md.
 NOT_DIRECTORY = "org.apache.hadoop.fs.ParentNotDirectoryException"
 DIFFERENCES = {
     "mkdirs file/a/b": NOT_DIRECTORY,

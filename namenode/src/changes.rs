@@ -1,4 +1,4 @@
-//! The change log (docs/CHANGES.md).
+//! The change log (docs/using/CHANGES.md).
 //!
 //! The rules in `rules/changes` derive the records from each slot, so all NameNodes have the same ones, and replaying
 //! the Paxos log brings back those that were only in memory. They are therefore written lazily, but always before the

@@ -1,4 +1,5 @@
-//! Turns the text of a policy into the queries that evaluate it (docs/REPLICATION.md and docs/TRASH.md).
+//! Turns the text of a policy into the queries that evaluate it (docs/operating/REPLICATION.md and
+//! docs/using/TRASH.md).
 
 use overlog::Value;
 use overlog::ast::Item;

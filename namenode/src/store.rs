@@ -9,7 +9,7 @@
 //! ```
 //!
 //! [`DataDir::make`] formats a directory. [`DataDir::open`] verifies it without modifying it. [`DataDir::start`] truncates
-//! a torn tail and starts writing. `docs/FORMATS.md` specifies the records.
+//! a torn tail and starts writing. `docs/internals/FORMATS.md` specifies the records.
 
 pub mod backup;
 pub mod checkpoint;

@@ -6,7 +6,7 @@ use std::fmt;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $description:literal;)*) => {
-        /// Diagnostic codes. A code never changes its meaning; docs/OVERLOG.md explains each.
+        /// Diagnostic codes. A code never changes its meaning; docs/overlog/OVERLOG.md explains each.
         pub mod code {
             $(#[doc = $description] pub const $name: &str = $code;)*
         }

@@ -1,4 +1,4 @@
-//! Erasure-coded files under faults (docs/ERASURE_CODING.md).
+//! Erasure-coded files under faults (docs/operating/ERASURE_CODING.md).
 
 use crate::cluster::{Cluster, load_snapshot, until};
 use crate::paths::{ROOT, below, in_root};

@@ -1,4 +1,4 @@
-//! Finds a replica among the files of a DataNode, by the layouts in docs/FORMATS.md.
+//! Finds a replica among the files of a DataNode, by the layouts in docs/internals/FORMATS.md.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

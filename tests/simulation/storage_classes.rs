@@ -1,4 +1,4 @@
-//! Storage classes, and placement by capacity (docs/DISKS.md).
+//! Storage classes, and placement by capacity (docs/operating/DISKS.md).
 
 use crate::cluster::Cluster;
 use crate::erasure::Scene;

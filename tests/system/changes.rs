@@ -1,4 +1,4 @@
-//! The change log (docs/CHANGES.md).
+//! The change log (docs/using/CHANGES.md).
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
@@ -7,7 +7,7 @@ use boomfs_tests::{Up, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
 
-const GUIDE: &str = include_str!("../../docs/CHANGES.md");
+const GUIDE: &str = include_str!("../../docs/using/CHANGES.md");
 
 fn parse(output: &str) -> Result<Vec<Value>> {
     output

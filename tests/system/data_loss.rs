@@ -32,7 +32,7 @@ fn only_file(directory: &Path) -> Result<PathBuf> {
     Ok(at)
 }
 
-/// Truncates a replica to `chunks` chunks, as a power cut could. docs/FORMATS.md has the layout.
+/// Truncates a replica to `chunks` chunks, as a power cut could. docs/internals/FORMATS.md has the layout.
 fn lose_behind(replica: &Path, chunks: u64) -> Result<()> {
     let file = std::fs::OpenOptions::new()
         .read(true)

@@ -6,11 +6,11 @@ use boomfs_tests::{Up, eventually};
 use std::time::Duration;
 
 const README: &str = include_str!("../../README.md");
-const OPERATIONS: &str = include_str!("../../docs/OPERATIONS.md");
-const PAXOS: &str = include_str!("../../docs/PAXOS.md");
-const SECURITY: &str = include_str!("../../docs/SECURITY.md");
+const OPERATIONS: &str = include_str!("../../docs/operating/OPERATIONS.md");
+const PAXOS: &str = include_str!("../../docs/internals/PAXOS.md");
+const SECURITY: &str = include_str!("../../docs/operating/SECURITY.md");
 const TOUR: &str = include_str!("../../namenode/rules/README.md");
-const TUTORIAL: &str = include_str!("../../docs/TUTORIAL.md");
+const TUTORIAL: &str = include_str!("../../docs/using/TUTORIAL.md");
 const CI: &str = include_str!("../../.ci/run");
 
 /// The lines of the blocks of shell commands under a heading.

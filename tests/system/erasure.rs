@@ -1,4 +1,4 @@
-//! Erasure-coded files in a mount (docs/ERASURE_CODING.md).
+//! Erasure-coded files in a mount (docs/operating/ERASURE_CODING.md).
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
@@ -94,8 +94,11 @@ fn the_policies_of_the_guides_are_accepted() -> Result<()> {
     let up = Up::start(&env, &[])?;
     up.sh("mkdir scratch; head -c 5M /dev/urandom >scratch/old")?;
     let guides = [
-        (include_str!("../../docs/ERASURE_CODING.md"), "code 6+3"),
-        (include_str!("../../docs/DISKS.md"), "class ssd"),
+        (
+            include_str!("../../docs/operating/ERASURE_CODING.md"),
+            "code 6+3",
+        ),
+        (include_str!("../../docs/operating/DISKS.md"), "class ssd"),
     ];
     for (guide, choice) in guides {
         let policy = guide

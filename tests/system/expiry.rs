@@ -1,10 +1,10 @@
-//! Policies that move files to the trash, with the example of docs/TRASH.md.
+//! Policies that move files to the trash, with the example of docs/using/TRASH.md.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Up, eventually};
 
-const GUIDE: &str = include_str!("../../docs/TRASH.md");
+const GUIDE: &str = include_str!("../../docs/using/TRASH.md");
 
 #[test]
 fn old_files_expire_within_the_limit_of_a_run_and_can_be_restored() -> Result<()> {

@@ -1,5 +1,5 @@
-//! Checks that every guarantee in docs/SEMANTICS.md and docs/SECURITY.md has a test, and tests those that belong to no
-//! other module.
+//! Checks that every guarantee in docs/using/SEMANTICS.md and docs/operating/SECURITY.md has a test, and tests those
+//! that belong to no other module.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-const SEMANTICS: &str = include_str!("../../docs/SEMANTICS.md");
-const SECURITY: &str = include_str!("../../docs/SECURITY.md");
+const SEMANTICS: &str = include_str!("../../docs/using/SEMANTICS.md");
+const SECURITY: &str = include_str!("../../docs/operating/SECURITY.md");
 
 /// The guarantee labels in a text, such as S17 and T3.
 fn numbers(text: &str) -> impl Iterator<Item = &str> {

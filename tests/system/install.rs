@@ -1,4 +1,4 @@
-//! docs/INSTALL.md: configuration, readiness notification, completions and man pages.
+//! docs/using/INSTALL.md: configuration, readiness notification, completions and man pages.
 //! `packaging/smoke-test` covers the Debian package and unprivileged mounts.
 
 use crate::{MINUTE, test_env};

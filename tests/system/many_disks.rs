@@ -1,4 +1,4 @@
-//! One DataNode service for several disks (docs/DISKS.md).
+//! One DataNode service for several disks (docs/operating/DISKS.md).
 
 use crate::placement::namenode;
 use crate::{MINUTE, test_env};

@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-const TUTORIAL: &str = include_str!("../../docs/ORDERING_BUGS.md");
+const TUTORIAL: &str = include_str!("../../docs/overlog/ORDERING_BUGS.md");
 const BOOMFS: &str = env!("CARGO_BIN_EXE_boomfs");
 
 /// An environment with a copy of the examples and the rules that they include.

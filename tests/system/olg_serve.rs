@@ -1,4 +1,4 @@
-//! `boomfs olg serve` (docs/SERVING.md).
+//! `boomfs olg serve` (docs/overlog/SERVING.md).
 
 mod faults;
 
@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-const GUIDE: &str = include_str!("../../docs/SERVING.md");
+const GUIDE: &str = include_str!("../../docs/overlog/SERVING.md");
 const WORD_COUNT: &str = include_str!("../../examples/word_count/count.olg");
 const REGISTER: &str = r#"
 event put(@Node: addr, Value: int);

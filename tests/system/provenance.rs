@@ -117,7 +117,7 @@ fn trace_names_the_user_that_removed_delegated_files() -> Result<()> {
         ["unlink_deletes_directory_entry 2"]
     );
 
-    let manual = include_str!("../../docs/PROVENANCE.md").lines();
+    let manual = include_str!("../../docs/using/PROVENANCE.md").lines();
     let examples: Vec<_> = manual
         .filter(|line| line.starts_with("boomfs query "))
         .collect();

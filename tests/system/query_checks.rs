@@ -1,4 +1,4 @@
-//! Queries whose results would be wrong or incomplete (docs/QUERIES.md, "Checks").
+//! Queries whose results would be wrong or incomplete (docs/using/QUERIES.md, "Checks").
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};

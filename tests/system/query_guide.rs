@@ -1,11 +1,11 @@
-//! Runs the queries of docs/QUERIES.md, and compares their results with `find`, `du` and the catalog.
+//! Runs the queries of docs/using/QUERIES.md, and compares their results with `find`, `du` and the catalog.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
 use boomfs_tests::{Up, eventually};
 use serde_json::Value;
 
-const GUIDE: &str = include_str!("../../docs/QUERIES.md");
+const GUIDE: &str = include_str!("../../docs/using/QUERIES.md");
 
 const TREE: &str = r#"
     mkdir -p data/logs/a/b/c/d/e database home/ann home/bob full roomy

@@ -13,7 +13,7 @@ const HOT_FILES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/examples/policies/hot_files.olg"
 );
-const MANUAL: &str = include_str!("../../docs/REPLICATION.md");
+const MANUAL: &str = include_str!("../../docs/operating/REPLICATION.md");
 const FILE_BYTES: usize = 128 << 10;
 
 /// An administrator's view of a cluster.

@@ -342,7 +342,7 @@ fn upgrade_secure(fixture: &str) -> Result<()> {
         Ok(())
     };
     is_refused()?;
-    // Fixtures have no keys. A node's certificate carries the nonce from its identity (docs/FORMATS.md).
+    // Fixtures have no keys. A node's certificate carries the nonce from its identity (docs/internals/FORMATS.md).
     let io = Io::real();
     let authority = Authority::found(&io)?;
     for (name, role, offset) in [

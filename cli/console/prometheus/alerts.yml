@@ -1,5 +1,5 @@
-# Alert rules for Prometheus (docs/MONITORING.md). Every NameNode reports the cluster-wide metrics, so their alerts
-# drop the instance label.
+# Alert rules for Prometheus (docs/operating/MONITORING.md). Every NameNode reports the cluster-wide metrics, so their
+# alerts drop the instance label.
 groups:
   - name: boomfs
     rules:

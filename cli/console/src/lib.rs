@@ -1,4 +1,5 @@
-//! The web console and the Prometheus endpoint (docs/MONITORING.md). This crate is internal and has no supported API.
+//! The web console and the Prometheus endpoint (docs/operating/MONITORING.md). This crate is internal and has no
+//! supported API.
 //!
 //! **Invariant:** the console is an ordinary client of the cluster. It only runs queries, so it follows failovers, works
 //! on followers and cannot change the filesystem.

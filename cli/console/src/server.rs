@@ -221,7 +221,7 @@ async fn authorize(State(tokens): State<Vec<Token>>, request: Request, next: Nex
         return next.run(request).await;
     }
     let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-    let message = "missing or wrong token; send the header `Authorization: Bearer TOKEN` (docs/MONITORING.md)\n";
+    let message = "missing or wrong token; send the header `Authorization: Bearer TOKEN` (docs/operating/MONITORING.md)\n";
     (StatusCode::UNAUTHORIZED, challenge, message).into_response()
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "rounds", "interval"])]
     schedule: Option<PathBuf>,
     /// Inject faults into an existing cluster. FILE lists its NameNodes and the commands that kill, start and partition
-    /// them (see docs/DRILLS.md)
+    /// them (see docs/operating/DRILLS.md)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["namenodes", "datanodes", "namespaces", "disks", "testbed", "mbit", "rtt", "loss"])]
     cluster: Option<PathBuf>,
     /// For the `upgrade` scenario: the boomfs binary to upgrade to

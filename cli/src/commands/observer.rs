@@ -10,7 +10,7 @@ use boomfs_observer::{Config, Error, Observer};
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "All running observers of a cluster share the work and the memory. See docs/VIEWS.md."
+    after_help = "All running observers of a cluster share the work and the memory. See docs/using/VIEWS.md."
 )]
 pub(crate) struct Args {
     /// Address for clients and other observers, as host:port; port 0 picks a free port

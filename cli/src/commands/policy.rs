@@ -61,8 +61,9 @@ struct Common {
 
 #[derive(clap::Args, Debug)]
 struct Add {
-    /// Overlog rules that define replication(Ino, Replicas), see docs/REPLICATION.md; erasure(Ino, Data, Parity), see
-    /// docs/ERASURE_CODING.md; storage_class(Ino, Class), see docs/DISKS.md; or expire(Path), see docs/TRASH.md
+    /// Overlog rules that define replication(Ino, Replicas), see docs/operating/REPLICATION.md; erasure(Ino, Data,
+    /// Parity), see docs/operating/ERASURE_CODING.md; storage_class(Ino, Class), see docs/operating/DISKS.md; or
+    /// expire(Path), see docs/using/TRASH.md
     file: PathBuf,
     /// Policy name [default: the file's name without its extension]
     #[arg(long, value_parser = parse::name)]

@@ -23,7 +23,7 @@ const MAX_SCRIPT_MIB: u64 = 64;
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "docs/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query describes the whole tree, as a mount shows it."
+    after_help = "docs/using/QUERIES.md describes the relations and has more examples. On a partitioned cluster, a query describes the whole tree, as a mount shows it."
 )]
 pub(crate) struct Args {
     /// `? relation(A, B);` or `? head(A, B) :- body;`, optionally after helper rules. Without it, open a prompt or

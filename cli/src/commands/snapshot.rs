@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 const HOUR_NS: u64 = 3600 * 1_000_000_000;
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "A snapshot is read under DIR/.snapshot/NAME. See docs/SNAPSHOTS.md.")]
+#[command(after_help = "A snapshot is read under DIR/.snapshot/NAME. See docs/using/SNAPSHOTS.md.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,

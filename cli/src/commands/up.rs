@@ -68,7 +68,7 @@ pub(crate) struct Args {
     insecure: bool,
     #[command(flatten)]
     queries: QueryFlags,
-    /// Comma-separated mount options, such as ro,sync; see docs/OPERATIONS.md
+    /// Comma-separated mount options, such as ro,sync; see docs/operating/OPERATIONS.md
     #[arg(short, value_name = "OPTIONS")]
     options: Vec<String>,
     #[command(flatten)]
@@ -79,7 +79,7 @@ pub(crate) struct Args {
     /// Start no observer. Materialized views then need `boomfs observer`
     #[arg(long)]
     no_observer: bool,
-    /// Serve Hadoop clients on this address, as host or host:port; see docs/HDFS.md
+    /// Serve Hadoop clients on this address, as host or host:port; see docs/using/HDFS.md
     #[arg(long, value_name = "ADDR", value_parser = hdfs::address, help_heading = hdfs::HEADING)]
     hdfs: Option<String>,
     /// Address given to Hadoop clients, host or host:port [default: that of --hdfs]

@@ -21,7 +21,7 @@ const STATUS: &str = "? view_status(Name, State, Rows, Bytes, Budget, Message);"
 
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Observers maintain the views, and `boomfs query` reads them by name. See docs/VIEWS.md."
+    after_help = "Observers maintain the views, and `boomfs query` reads them by name. See docs/using/VIEWS.md."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]

@@ -1,4 +1,4 @@
-//! Clones trees, and restores them from snapshots (`docs/SNAPSHOTS.md`). This crate serves the command line.
+//! Clones trees, and restores them from snapshots (`docs/using/SNAPSHOTS.md`). This crate serves the command line.
 //!
 //! A restore reads what differs (`scope`, `hints`, `tree`), pairs the two sides (`matching`), lists its steps (`plan`),
 //! checks them (`check`) and only then runs them (`apply`).

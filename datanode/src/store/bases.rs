@@ -1,4 +1,4 @@
-//! The files that replicas share (`docs/FORMATS.md`). No I/O.
+//! The files that replicas share (`docs/internals/FORMATS.md`). No I/O.
 //!
 //! An *overlay* is a replica whose file has all checksums, but only the chunks that were written to it. It inherits the
 //! others from its *bases*, which are hard links to the files of earlier replicas.

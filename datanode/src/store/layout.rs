@@ -1,4 +1,4 @@
-//! The replica file format and data directory layout, as specified in `docs/FORMATS.md`.
+//! The replica file format and data directory layout, as specified in `docs/internals/FORMATS.md`.
 
 use boomfs_wire::{BlockId, CHUNK, Generation};
 use std::path::{Path, PathBuf};

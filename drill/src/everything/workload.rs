@@ -304,7 +304,7 @@ impl Worker<'_> {
         Ok(true)
     }
 
-    /// Renames a new file over an old one. The rename must sync the new file first (docs/SEMANTICS.md, S16).
+    /// Renames a new file over an old one. The rename must sync the new file first (docs/using/SEMANTICS.md, S16).
     async fn replace(&self) -> Result<bool> {
         let Some(target) = self.reserve() else {
             return Ok(false);

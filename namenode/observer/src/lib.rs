@@ -1,5 +1,5 @@
 //! The observer: a process that follows the metadata of all partitions, and maintains materialized views and runs queries
-//! on timely workers (docs/VIEWS.md). This crate is internal and has no supported API.
+//! on timely workers (docs/using/VIEWS.md). This crate is internal and has no supported API.
 //!
 //! **Invariant:** an observer has no vote and no durable state, and its certificate allows only queries.
 #![doc(hidden)]

@@ -8,7 +8,7 @@ const FACT: &str = "allow_error";
 /// The relation of the facts in which a client names its mount points.
 pub const LOCAL_MOUNT: &str = "local_mount";
 
-/// A reason to refuse a query. docs/QUERIES.md describes each.
+/// A reason to refuse a query. docs/using/QUERIES.md describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
     /// A size, time or duration where another is needed.

@@ -1,4 +1,4 @@
-//! The functions that queries can call in addition to Overlog's own. docs/QUERIES.md lists them.
+//! The functions that queries can call in addition to Overlog's own. docs/using/QUERIES.md lists them.
 
 use super::{glob, paths};
 use jiff::Timestamp;

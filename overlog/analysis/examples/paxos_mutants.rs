@@ -77,7 +77,7 @@ fn copy(to: &Path, mutant: &Mutant) -> std::io::Result<bool> {
     Ok(affects_leases)
 }
 
-/// The files and bounds that docs/PAXOS.md gives.
+/// The files and bounds that docs/internals/PAXOS.md gives.
 fn scenario(affects_leases: bool) -> ([&'static str; 3], Bounds) {
     let (files, mut bounds) = match affects_leases {
         false => (

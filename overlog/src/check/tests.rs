@@ -334,9 +334,9 @@ fn deep_nesting_is_rejected_without_stack_overflow() {
     }
 }
 
-/// The blocks of docs/OVERLOG.md between fences that start with this word.
+/// The blocks of docs/overlog/OVERLOG.md between fences that start with this word.
 fn blocks(fence: &str) -> Vec<String> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/OVERLOG.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/overlog/OVERLOG.md");
     let text = std::fs::read_to_string(path).unwrap();
     let mut out = Vec::new();
     let mut block: Option<String> = None;
@@ -375,18 +375,18 @@ fn invalid_documentation_examples_fail_with_documented_codes() {
 
 #[test]
 fn the_documentation_lists_every_code_and_function() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/OVERLOG.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/overlog/OVERLOG.md");
     let text = std::fs::read_to_string(path).unwrap();
     for (code, _) in CODES {
         assert!(
             text.contains(code),
-            "docs/OVERLOG.md does not explain {code}"
+            "docs/overlog/OVERLOG.md does not explain {code}"
         );
     }
     for function in crate::functions::builtins() {
         assert!(
             text.contains(&format!("`{}(", function.name)),
-            "docs/OVERLOG.md does not list {}",
+            "docs/overlog/OVERLOG.md does not list {}",
             function.name
         );
     }

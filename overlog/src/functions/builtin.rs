@@ -1,4 +1,4 @@
-//! The built-in functions. docs/OVERLOG.md has a table of them.
+//! The built-in functions. docs/overlog/OVERLOG.md has a table of them.
 
 use crate::functions::{EvalError, Function, MAX_BYTES, MAX_ITEMS, fast};
 use crate::ir::Type::{Addr, Any, Bool, Bytes, Float, Int, List, Str};

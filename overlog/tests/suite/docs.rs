@@ -1,4 +1,4 @@
-//! The sessions shown in docs/OVERLOG.md do what the page says, on the engine and on the oracle.
+//! The sessions shown in docs/overlog/OVERLOG.md do what the page says, on the engine and on the oracle.
 //!
 //! A block between fences that say `session` goes on with the program in the last `overlog` block:
 //!
@@ -10,7 +10,7 @@ use super::subject::Subject;
 use overlog::Value;
 use overlog::parser::literal;
 
-const PAGE: &str = include_str!("../../../docs/OVERLOG.md");
+const PAGE: &str = include_str!("../../../docs/overlog/OVERLOG.md");
 
 /// A program of the page and a session with it.
 struct Session {

@@ -1,5 +1,5 @@
 //! Random operations give the same results in a partitioned tree as in the same tree without a partition, except where
-//! docs/PARTITIONS.md says otherwise.
+//! docs/operating/PARTITIONS.md says otherwise.
 
 use super::{ROOT, TwoGroups, USER, at, errno_of};
 use crate::group::Group;

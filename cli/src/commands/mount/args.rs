@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// Log file of the background process [default: the system log]
     #[arg(long, value_name = "FILE", requires = "background")]
     pub(super) log: Option<PathBuf>,
-    /// Comma-separated mount options, such as ro,sync; see docs/OPERATIONS.md
+    /// Comma-separated mount options, such as ro,sync; see docs/operating/OPERATIONS.md
     #[arg(short, value_name = "OPTIONS")]
     pub(super) options: Vec<String>,
     /// Show request counts, latencies and cluster traffic of the existing mount at DIR, every second

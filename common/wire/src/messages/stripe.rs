@@ -1,4 +1,4 @@
-//! Erasure-coded blocks. `docs/FORMATS.md` specifies their parts.
+//! Erasure-coded blocks. `docs/internals/FORMATS.md` specifies their parts.
 
 use super::{CHUNK, LocatedBlock};
 use crate::ids::{BlockId, Generation};

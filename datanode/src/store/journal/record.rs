@@ -1,4 +1,4 @@
-//! Encoding and parsing of journal files, as specified in `docs/FORMATS.md`.
+//! Encoding and parsing of journal files, as specified in `docs/internals/FORMATS.md`.
 
 use boomfs_wire::{BlockId, CHUNK, Generation};
 use bytes::Bytes;

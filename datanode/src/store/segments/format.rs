@@ -1,4 +1,4 @@
-//! Encoding and parsing of segment files and their indexes, as specified in `docs/FORMATS.md`. No I/O.
+//! Encoding and parsing of segment files and their indexes, as specified in `docs/internals/FORMATS.md`. No I/O.
 
 use crate::store::layout::{CHUNK64, Layout, chunks_of, decode_slots, u32_at, u64_at};
 use boomfs_wire::frame::{FrameError, decode_record, encode_record};
