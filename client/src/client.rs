@@ -1,4 +1,4 @@
-//! Layer 6: the public [`Client`](layer::Client), with its methods grouped by topic.
+//! Layer 6: the public [`Client`](connect::Client), with its methods grouped by topic.
 //!
 //! A new wire operation needs only a method here, and its target in `partitions/targets.rs`. The lower layers treat an operation that they do not list
 //! conservatively: a command evicts the cache of delegated directories, and a read request waits for all locally
@@ -7,10 +7,10 @@
 mod admin;
 mod attributes;
 pub(crate) mod changes;
+pub(crate) mod connect;
 mod contents;
 mod delegations;
 mod journal;
-pub(crate) mod layer;
 mod locks;
 pub(crate) mod namespace;
 mod partitions;

@@ -10,7 +10,7 @@
 
 pub(crate) mod call;
 pub(crate) mod contents;
-pub(crate) mod layer;
+pub(crate) mod log;
 pub(crate) mod record;
 mod segments;
 #[cfg(test)]

@@ -16,8 +16,8 @@
 //! A call fails if the cluster does not respond within [`Config::deadline`]. Time spent queued behind the client's
 //! other files, or waiting for descriptors or memory, does not count.
 //!
-//! The layers are, from bottom to top: `journal`, `session`, `metadata`, `blocks`, `files`, `partitions` and `client`. Each
-//! defines its state in `layer.rs` and imports only from the layers below it.
+//! The layers are, from bottom to top: `journal`, `session`, `metadata`, `blocks`, `files`, `partitions` and `client`.
+//! Each imports only from the layers below it.
 //!
 //! **Invariant:** a command keeps its sequence number when it is resent, so it never runs twice.
 
@@ -38,7 +38,7 @@ mod sync;
 mod traffic;
 
 pub use client::changes::{ChangeCursor, ChangeReader, ChangeStart};
-pub use client::layer::Client;
+pub use client::connect::Client;
 pub use client::namespace::CreateFile;
 pub use client::query::{Change, Rows, Watch};
 pub use config::Config;
@@ -67,7 +67,7 @@ pub use self::{
     blocks::chunks::Chunks, files::block_reader::BlockReader, files::closing::BackgroundClose,
     files::handle::HasMoreParts, files::locks::manager::IsMapped,
     files::locks::manager::LockHolders, files::writer::copy::CopySource, journal::call::KernelCall,
-    journal::layer::Journal, journal::layer::JournalStats, journal::record::OpenHandle,
+    journal::log::Journal, journal::log::JournalStats, journal::record::OpenHandle,
     partitions::union::UnionStream, session::admission::Admission,
     session::admission::request_certificate, session::backup::BackupStream, traffic::Traffic,
 };

@@ -6,8 +6,8 @@
 //! where the path continues.
 
 mod confined;
-pub(crate) mod layer;
 mod map;
 mod requests;
+pub(crate) mod router;
 mod targets;
 pub(crate) mod union;

@@ -1,15 +1,15 @@
 //! FUSE request handlers, which decode the arguments and dispatch to [`State`].
 
-use crate::caller::Requester;
+use crate::calls::caller::Requester;
+use crate::calls::counters::Call;
+use crate::calls::eager;
+use crate::calls::requests::Ticket;
 use crate::convert::{self, OpenMode};
-use crate::counters::Call;
-use crate::dirs::OpenDir;
-use crate::eager;
-use crate::handles::OpenFile;
+use crate::directories::dirs::OpenDir;
+use crate::open_files::handles::OpenFile;
 use crate::ops::coherent_write::Source;
 use crate::ops::locks::LockRequest;
 use crate::procfs;
-use crate::requests::Ticket;
 use crate::state::{State, name_at};
 use boomfs_client::{Client, Ino, KernelCall, Mode, SetAttr};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ fn reply_entry(reply: ReplyEntry, state: &State, ttl: Duration, attr: &FileAttr)
 
 pub(crate) struct FuseHandler {
     pub state: Arc<State>,
-    pub gate: Arc<crate::gate::Gate>,
+    pub gate: Arc<crate::kernel::gate::Gate>,
     pub wants_syncfs: bool,
 }
 
@@ -162,7 +162,7 @@ fn ino(number: INodeNo) -> Ino {
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        crate::features::request(config, self.wants_syncfs);
+        crate::kernel::features::request(config, self.wants_syncfs);
         Ok(())
     }
 
@@ -744,7 +744,7 @@ impl Filesystem for FuseHandler {
         size: u32,
         reply: ReplyXattr,
     ) {
-        if name == crate::stats::NAME {
+        if name == crate::calls::stats::NAME {
             // Statistics must not wait for the requests that they report as stuck.
             let _serving = self.state.running.enter(Call::Getxattr);
             return reply_xattr(reply, &self.state.stats(), size);

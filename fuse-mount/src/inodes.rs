@@ -11,8 +11,8 @@
 use crate::convert::{file_attr, partial_file_attr};
 use crate::hash::HashMap;
 use crate::kernel_permissions::{Difference, KernelPermissions};
-use crate::kernel_size::KernelSize;
-use crate::overtaking_reads::OvertakingReads;
+use crate::page_cache::kernel_size::KernelSize;
+use crate::page_cache::overtaking_reads::OvertakingReads;
 use boomfs_client::{Attr, Ino, Kind, LeasePeriod, WriteOutcome};
 use fuser::{FileAttr, FileType};
 use std::hash::BuildHasher;

@@ -13,77 +13,39 @@
 //! **Invariant:** request threads never invalidate pages, which could deadlock with the kernel (see `notify`).
 #![doc(hidden)]
 
-mod abi;
 mod acl;
-mod attach;
-mod caller;
-mod clean_pages;
-mod connection;
+mod cached_names;
+mod calls;
 mod convert;
-mod counters;
-mod culprit;
-mod deferred;
-mod dentries;
-mod dirs;
-mod eager;
+mod directories;
 mod error;
-mod features;
 mod filesystem;
-mod fills;
-mod flags;
-mod flush;
-mod fusermount;
-mod gate;
-mod handles;
 mod hash;
-mod inherited;
-mod inode_update;
 mod inodes;
+mod kernel;
 mod kernel_permissions;
-mod kernel_size;
-mod lock_cover;
-mod lock_grants;
-mod lookup_errors;
-mod mapped_pages;
 mod mount;
-mod mountinfo;
-mod name_log;
-mod notify;
-mod open_reads;
+mod mounting;
+mod open_files;
 mod ops;
-mod options;
-mod overtaking_reads;
-mod pending;
-mod per_thread;
-mod prefetch;
-mod preflight;
+mod page_cache;
 mod procfs;
-mod requests;
-mod retries;
-mod scans;
 mod state;
-mod stats;
-mod substitutes;
-mod syncfs;
-mod takeover;
-mod unmount;
-mod unreleased;
 mod upkeep;
-mod watchdog;
 
 pub use self::{
     acl::{decode as decode_acl, encode as encode_acl},
-    connection::{Connection, Terms},
-    counters::{Call, Monitor, RequestStats},
-    culprit::current_request,
+    calls::counters::{Call, Monitor, RequestStats},
+    calls::culprit::current_request,
+    calls::stats::{Stats, stats},
     error::Error,
-    flags::Flags,
-    flush::return_delegations,
+    kernel::connection::{Connection, Terms},
+    kernel::name_log::new_name_log,
+    kernel::takeover::{Inheritance, Slot, check_terms},
     mount::{Mount, Prepared},
-    name_log::new_name_log,
-    options::Options,
-    preflight::{check as check_mountpoint, mount_points},
-    stats::{Stats, stats},
-    takeover::{Inheritance, Slot, check_terms},
-    unmount::{identify, remount, remount_flags, unmount, unmount_force, unmount_lazy},
+    mounting::flags::Flags,
+    mounting::flush::return_delegations,
+    mounting::options::Options,
+    mounting::preflight::{check as check_mountpoint, mount_points},
+    mounting::unmount::{identify, remount, remount_flags, unmount, unmount_force, unmount_lazy},
 };

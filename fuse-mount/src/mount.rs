@@ -4,16 +4,19 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::attach::{self, Placement, refused};
+use crate::Error;
 use crate::filesystem::FuseHandler;
-use crate::flags::Flags;
-use crate::gate::Gate;
-use crate::options::{Options, mount_flags};
+use crate::kernel::gate::Gate;
+use crate::kernel::takeover::Inheritance;
+use crate::kernel::watchdog::Watchdog;
+use crate::mounting::attach::{self, Placement, refused};
+use crate::mounting::flags::Flags;
+use crate::mounting::flush;
+use crate::mounting::options::{Options, mount_flags};
+use crate::mounting::preflight;
+use crate::mounting::syncfs;
+use crate::mounting::unmount::leave;
 use crate::state::State;
-use crate::takeover::Inheritance;
-use crate::unmount::leave;
-use crate::watchdog::Watchdog;
-use crate::{Error, flush, preflight, syncfs};
 use boomfs_client::Client;
 use boomfs_io::watch;
 use fuser::{BackgroundSession, Config, Session, SessionACL};
@@ -306,7 +309,7 @@ impl Mount {
                 }
                 drop(watchdog);
                 state.end();
-                crate::unmount::remove_uncovered(&path, &placement);
+                crate::mounting::unmount::remove_uncovered(&path, &placement);
                 phase.set(Phase::Closing);
                 let runtime = state.runtime.clone();
                 runtime.spawn(boomfs_io::boxed(async move {
@@ -402,8 +405,8 @@ fn handler(
         move |pid, ino| inodes.is_shared_memory(ino) || crate::procfs::has_mapped(pid, ino);
     state.client.see_mappings(Box::new(is_mapped));
     let state = Arc::new(state);
-    crate::mapped_pages::write_before_snapshots(&state);
-    crate::open_reads::report_hourly(&state);
+    crate::page_cache::mapped_pages::write_before_snapshots(&state);
+    crate::open_files::open_reads::report_hourly(&state);
     crate::upkeep::start(&state);
     Ok(FuseHandler {
         state,

@@ -4,26 +4,26 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::clean_pages::CleanPages;
+use crate::cached_names::dentries::{Dentries, Entry};
+use crate::cached_names::lock_grants::LockGrants;
+use crate::cached_names::lookup_errors::LookupErrors;
+use crate::cached_names::retries::Retries;
+use crate::cached_names::substitutes::Substitutes;
+use crate::calls::counters::Counters;
+use crate::calls::pending::Pending;
+use crate::calls::requests::Requests;
 use crate::convert;
-use crate::counters::Counters;
-use crate::deferred::DeferredFlushes;
-use crate::dentries::{Dentries, Entry};
-use crate::dirs::{Listings, OpenDir};
-use crate::fills::Fills;
-use crate::handles::{Handles, OpenFile, Releasing};
+use crate::directories::dirs::{Listings, OpenDir};
+use crate::directories::prefetch::{Fetched, Prefetched, Touched};
+use crate::directories::scans::Scans;
 use crate::inodes::Inodes;
-use crate::lock_cover::LockCover;
-use crate::lock_grants::LockGrants;
-use crate::lookup_errors::LookupErrors;
-use crate::notify::Notify;
-use crate::pending::Pending;
-use crate::prefetch::{Fetched, Prefetched, Touched};
-use crate::requests::Requests;
-use crate::retries::Retries;
-use crate::scans::Scans;
-use crate::substitutes::Substitutes;
-use crate::unreleased::Unreleased;
+use crate::kernel::notify::Notify;
+use crate::open_files::deferred::DeferredFlushes;
+use crate::open_files::handles::{Handles, OpenFile, Releasing};
+use crate::open_files::lock_cover::LockCover;
+use crate::open_files::unreleased::Unreleased;
+use crate::page_cache::clean_pages::CleanPages;
+use crate::page_cache::fills::Fills;
 use boomfs_client::{At, Attr, Client, Ino, Kind, LeasePeriod};
 use fuser::{Errno, FileAttr};
 use rustix::io::Errno as Number;

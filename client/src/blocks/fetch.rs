@@ -11,7 +11,7 @@ use crate::blocks::replica::read_replica;
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::{Backoff, Deadline};
 use boomfs_io::Boxed;
 use boomfs_wire::{LocatedBlock, MAX_READ, NodeAddr, errno};

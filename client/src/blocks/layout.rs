@@ -3,7 +3,7 @@
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_wire::{Answer, Caller, Ino, LocatedBlock, ReadOp, errno};

@@ -1,7 +1,7 @@
 //! Asks DataNodes to sync replicas to disk.
 
 use crate::blocks::connection::{NodeError, write_timeout};
-use crate::blocks::layer::Blocks;
+use crate::blocks::datanodes::Blocks;
 use crate::blocks::layout::Layout;
 use crate::blocks::pool::Pool;
 use crate::blocks::unsynced::Unsynced;

@@ -1,8 +1,8 @@
 //! Finds out whether the DataNodes still have writes that were committed before they were on disk.
 
 use crate::blocks::connection::NodeError;
+use crate::blocks::datanodes::Blocks;
 use crate::blocks::fetch::Fetch;
-use crate::blocks::layer::Blocks;
 use crate::blocks::layout::Layout;
 use crate::blocks::sync::sync_blocks;
 use crate::error::{Error, unexpected};

@@ -1,7 +1,7 @@
 //! Cluster administration: status, membership, quotas and certificates.
 
 use crate::blocks::connection::NodeError;
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::describe::variant_name;
 use crate::error::{Error, expect_done, unexpected};
 use crate::limits;

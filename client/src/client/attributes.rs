@@ -1,7 +1,7 @@
 //! Attributes, extended attributes and ACLs.
 
 use crate::blocks::layout::check_range;
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr, expect_done, unchecked_paths, unexpected};
 use crate::files::opens::LeasePeriod;

@@ -1,6 +1,6 @@
 //! Reading the change log of all partitions.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::{Error, unexpected};
 use boomfs_wire::{
     Answer, Caller, ChangeFilter, ChangePage, ChangePosition, ChangeRecord, ReadOp, errno,

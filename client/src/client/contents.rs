@@ -1,7 +1,7 @@
 //! Opening and syncing files.
 
 use crate::blocks::fetch::{Fetch, LocalBlocks};
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::Error;
 use crate::files::block_reader::BlockReader;
 use crate::files::handle::FileWriter;

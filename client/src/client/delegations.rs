@@ -1,6 +1,6 @@
 //! Directory delegations and background close.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::Error;
 use crate::files::closing::BackgroundClose;
 use boomfs_wire::{At, Ino};

@@ -1,13 +1,13 @@
 //! The journal of a mount, and taking over from the process that has left it.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::config::Config;
 use crate::error::Error;
 use crate::files::locks::manager::LockHolders;
 use crate::journal::call::{CALL, KernelCall};
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::limits;
-use crate::partitions::layer::FIRST;
+use crate::partitions::router::FIRST;
 use crate::retry::Backoff;
 use boomfs_io::Io;
 use boomfs_wire::{Caller, Ino, errno};

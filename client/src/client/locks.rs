@@ -1,6 +1,6 @@
 //! Advisory file locks.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::Error;
 use crate::files::locks::manager::{IsMapped, LockOutcome, WriteMappedPages};
 use crate::files::locks::ranges::{HeldLock, LockOwner};

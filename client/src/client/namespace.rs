@@ -1,6 +1,6 @@
 //! Creating, listing and removing directory entries.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr, expect_done, unexpected};
 use boomfs_wire::{Answer, At, Attr, Caller, Entry, Ino, Kind, Mode, Name, Op, ReadOp, StatFs};

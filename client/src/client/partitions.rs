@@ -1,6 +1,6 @@
 //! Listing, selecting, querying, adding and removing the partitions of a namespace.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::{Error, expect_done};
 use crate::limits;
 use crate::partitions::union::UnionStream;

@@ -1,6 +1,6 @@
 //! Overlog queries and subscriptions.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::Error;
 use crate::limits;
 use crate::metadata::query::QueryStream;

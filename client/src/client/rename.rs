@@ -1,9 +1,9 @@
 //! Renames, and the flushes that must precede a new name.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::Error;
 use crate::files::tasks::flush_before;
-use crate::partitions::layer::Layers;
+use crate::partitions::router::Layers;
 use boomfs_wire::{At, Attr, Caller, Ino, Kind, Op};
 use std::sync::Arc;
 

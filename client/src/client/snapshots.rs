@@ -1,6 +1,6 @@
 //! Snapshots and clones. A snapshot is read like any directory, as `DIR/.snapshot/NAME`.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::{Error, expect_attr, expect_done, unexpected};
 use boomfs_wire::{Answer, Attr, CLONE_STEP, Caller, Ino, Name, Op, errno};
 

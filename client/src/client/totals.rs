@@ -1,6 +1,6 @@
 //! The totals that the NameNode maintains for each directory, which can replace a walk of its subtree.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use boomfs_wire::{Attr, Caller};
 
 /// A directory's size grows by this much for each entry.

@@ -1,6 +1,6 @@
 //! The trash. Its entries are listed by querying the relation `trash_entry`.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::{Error, expect_attr, expect_done};
 use boomfs_wire::{At, Attr, Caller, Ino, Op, QueryRequest};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Listing directories by name, and removing whole trees.
 
-use crate::client::layer::Client;
+use crate::client::connect::Client;
 use crate::error::{Error, expect_done, unexpected};
 use boomfs_wire::{Answer, At, Attr, Caller, Entry, Ino, Kind, Op, ReadOp};
 

@@ -4,7 +4,7 @@ use crate::blocks::chunks::{ChunkRead, Chunks, OpenReplica};
 use crate::blocks::fetch::{Fetch, LocalBlocks, Written};
 use crate::blocks::layout::{Layout, Locations};
 use crate::error::Error;
-use crate::files::layer::Files;
+use crate::files::open_files::Files;
 use crate::sync::Mutex;
 use boomfs_wire::{BlockId, Ino};
 use std::ops::Range;

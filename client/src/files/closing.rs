@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::files::table::FileTable;
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::sync::Mutex;
 use boomfs_wire::{Caller, Ino, Op};

@@ -4,7 +4,7 @@ use crate::blocks::sync::sync_blocks;
 use crate::blocks::verify::Fate;
 use crate::error::Error;
 use crate::files::handle::FileWriter;
-use crate::files::layer::Files;
+use crate::files::open_files::Files;
 use crate::files::writer::flush::Flush;
 use crate::journal::record::{Change, Position};
 use crate::limits;

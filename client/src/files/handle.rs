@@ -2,7 +2,7 @@
 
 use crate::describe::Subject;
 use crate::error::Error;
-use crate::files::layer::Files;
+use crate::files::open_files::Files;
 use crate::files::opens::Opens;
 use crate::files::table::{Gate, Occupied, Slot};
 use crate::files::tasks::run_detached;

@@ -3,7 +3,7 @@
 //! Its operations are in the session's queue already. Each file with writes gets a writer that is closed in the background,
 //! so calls are served at once, even during an outage. All other leases and the delegations are given back.
 
-use crate::files::layer::Files;
+use crate::files::open_files::Files;
 use crate::files::writer::shared::Writer;
 use crate::limits;
 use crate::retry::nanos;

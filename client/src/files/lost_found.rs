@@ -1,6 +1,6 @@
 //! Saves the conflicts in the journal: a list of what was not applied, and a sparse file with each file's writes.
 
-use crate::blocks::layer::Blocks;
+use crate::blocks::datanodes::Blocks;
 use crate::error::Error;
 use crate::files::writer::buffer::Place;
 use crate::files::writer::flush::Flush;

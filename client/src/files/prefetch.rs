@@ -4,8 +4,8 @@
 //! reader whose open found that same version, so it is no older than a read after that open would be.
 
 use crate::blocks::budget::Permit;
+use crate::blocks::datanodes::Blocks;
 use crate::blocks::fetch::Fetch;
-use crate::blocks::layer::Blocks;
 use crate::blocks::layout::Layout;
 use crate::error::Error;
 use crate::limits;

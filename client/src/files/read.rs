@@ -4,7 +4,7 @@ use crate::blocks::budget::Permit;
 use crate::blocks::fetch::Fetch;
 use crate::blocks::layout::{Layout, read_end};
 use crate::error::Error;
-use crate::files::layer::Files;
+use crate::files::open_files::Files;
 use crate::files::readahead::{Part, Readahead};
 use crate::files::table::Slot;
 use crate::limits;

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::hash::HashMap;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::nanos;
 use crate::sync::Mutex;
 use boomfs_wire::{Answer, Caller, Ino, ReadOp, errno};

@@ -4,7 +4,7 @@
 use crate::blocks::pool::Pool;
 use crate::files::table::FileTable;
 use crate::files::writer::shared::Writer;
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::limits;
 use crate::retry::nanos;
 use crate::sync::Mutex;

@@ -2,7 +2,7 @@
 
 use crate::describe::Subject;
 use crate::error::Error;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::Deadline;
 use boomfs_wire::{Ino, errno};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::describe::{Subject, at_inode};
 use crate::journal::call::KernelCall;
 use crate::journal::contents::Doubt;
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::journal::record::{Change, Operation, Position, Precondition};
 use crate::limits;
 use crate::metadata::closes::{Closes, is_barrier, precedes_data, stores_data};

@@ -2,7 +2,7 @@
 //! the NameNode, which then reports any error.
 
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::loading::Need;
 use crate::metadata::races::Touch;
 use crate::retry::Deadline;

@@ -3,7 +3,7 @@
 use crate::limits;
 use crate::metadata::cache::Cache;
 use crate::retry::{Deadline, nanos};
-use crate::session::layer::Session;
+use crate::session::submit::Session;
 use boomfs_io::Io;
 use boomfs_wire::{Answer, Caller, ReadOp};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::describe::at_inode;
 use crate::error::{Error, expect_attr};
 use crate::journal::record::{Change, Mark};
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::{Backoff, Deadline};
 use crate::session::hooks::Command;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Kind, Op, ReadOp, errno};

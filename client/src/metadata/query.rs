@@ -3,12 +3,12 @@
 use crate::describe::Subject;
 use crate::error::Error;
 use crate::metadata::cache::Cache;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::retry::Deadline;
-use crate::session::layer::Request;
 use crate::session::referral::{self, Answer};
 use crate::session::state::State;
 use crate::session::streams::Next;
+use crate::session::submit::Request;
 use boomfs_io::{Boxed, Io};
 use boomfs_wire::{QueryMode, QueryPage, QueryRequest};
 use std::sync::Arc;

@@ -2,11 +2,11 @@
 
 use crate::error::Error;
 use crate::metadata::cache::Cache;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::Deadline;
 use crate::session::hooks::Command;
-use crate::session::layer::{Session, stopped};
+use crate::session::submit::{Session, stopped};
 use boomfs_io::Io;
 use boomfs_wire::{Attr, Caller, Ino, Op};
 use std::sync::Arc;

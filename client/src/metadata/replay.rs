@@ -9,7 +9,7 @@ use crate::journal::contents::Doubt;
 use crate::journal::record::{Change, Mark, Operation, Position};
 use crate::limits;
 use crate::metadata::closes::is_barrier;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::lost_found::{entry, is_temporary};
 use crate::retry::Backoff;
 use crate::session::hooks::Hooks;

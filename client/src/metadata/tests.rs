@@ -1,6 +1,6 @@
 //! The session's state machine together with the metadata cache.
 
-use crate::journal::layer::{Journal, NewWrite};
+use crate::journal::log::{Journal, NewWrite};
 use crate::journal::record::{Change, Operation, Precondition};
 use crate::limits;
 use crate::metadata::cache::{Cache, Tag};

@@ -5,7 +5,7 @@
 
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
-use crate::partitions::layer::{Layers, Router};
+use crate::partitions::router::{Layers, Router};
 use crate::partitions::targets::{self, Reach, Target, Targets};
 use boomfs_io::Boxed;
 use boomfs_wire::{Answer, At, Attr, Caller, Ino, Kind, Name, Op, ReadOp, errno};

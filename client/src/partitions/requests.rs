@@ -3,7 +3,7 @@
 use crate::describe::{Subject, at_inode};
 use crate::error::{Error, unchecked_paths};
 use crate::limits;
-use crate::partitions::layer::{Layers, Router};
+use crate::partitions::router::{Layers, Router};
 use crate::partitions::targets::{self, Reach, Target, Targets};
 use crate::retry::nanos;
 use boomfs_io::Boxed;

@@ -1,7 +1,7 @@
 //! One query on several partitions: the union of their results, with each row's partition in a further column.
 
 use crate::error::Error;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::query::{QueryStream, WarningHandler};
 use boomfs_wire::{QueryMode, QueryPage, QueryRequest, errno, text};
 use serde_json::Value;

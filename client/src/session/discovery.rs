@@ -11,8 +11,8 @@ use crate::session::handshake::{
     Connecting, Connection, Handshake, connect, greet, handshake, probe,
 };
 use crate::session::hooks::Hooks;
-use crate::session::layer::{Phase, Session};
 use crate::session::relay::relayed_handshake;
+use crate::session::submit::{Phase, Session};
 use boomfs_wire::{Failure, OTHER_CLUSTER, Peer, SessionId, ToNameNode, errno};
 use std::collections::BTreeMap;
 use std::sync::Arc;

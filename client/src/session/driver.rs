@@ -5,17 +5,17 @@
 
 use crate::config::Config;
 use crate::error::Error;
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::journal::record::Change;
 use crate::limits;
 use crate::retry::{Backoff, Deadline, nanos};
 use crate::session::discovery::{CurrentLeader, Discovery, Found};
 use crate::session::handshake::Connection;
 use crate::session::hooks::Hooks;
-use crate::session::layer::{Phase, Session, stopped};
 use crate::session::reclaim::Temporary;
 use crate::session::sender::{Next, Sender};
 use crate::session::state::Effect;
+use crate::session::submit::{Phase, Session, stopped};
 use crate::sync::Mutex;
 use boomfs_io::{Io, ReadHalf};
 use boomfs_wire::frame::read_known_message;

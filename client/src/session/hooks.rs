@@ -1,6 +1,6 @@
 //! Commands, and the interface through which the layer above observes them.
 
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::journal::record::{Mark, Sent};
 use boomfs_wire::frame::{FrameError, encode_message};
 use boomfs_wire::{Answer, At, Caller, Failure, FromNameNode, Ino, Op, Reclaimed, ToNameNode};

@@ -8,7 +8,7 @@ use crate::error::{Error, unexpected};
 use crate::limits;
 use crate::retry::{Backoff, Deadline};
 use crate::session::hooks::Hooks;
-use crate::session::layer::{Phase, Session};
+use crate::session::submit::{Phase, Session};
 use boomfs_wire::{Answer, Caller, Op, Reclaimed, errno};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use crate::limits;
 use crate::session::handshake::{Connection, Handshake, handshake};
 use crate::session::hooks::Hooks;
-use crate::session::layer::{Session, stopped};
 use crate::session::streams::Referral;
+use crate::session::submit::{Session, stopped};
 use boomfs_wire::frame::{read_known_message, write_message};
 use boomfs_wire::{Failure, FromNameNode, Peer, QueryPage, ToNameNode, errno};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Continues the session of an earlier process from its journal. No I/O.
 
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::session::hooks::{Command, Hooks};
 use crate::session::state::{INCOMPLETE, State};
 use tokio::sync::oneshot;

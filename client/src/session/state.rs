@@ -3,7 +3,7 @@
 //! **Invariant:** a command has a sequence number if and only if it was sent at least once. An unsent command may be
 //! abandoned. A sent command is kept until its reply arrives or its session ends.
 
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::journal::record::{Change, Identity};
 use crate::limits;
 use crate::retry::nanos;

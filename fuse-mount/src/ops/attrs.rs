@@ -1,10 +1,10 @@
 //! Requests that change attributes, and statfs.
 
-use super::set_id::CAPABILITY;
-use crate::caller::Requester;
-use crate::inode_update::InodeUpdate;
-use crate::prefetch::Touched;
-use crate::requests::Ticket;
+use crate::calls::caller::Requester;
+use crate::calls::requests::Ticket;
+use crate::directories::prefetch::Touched;
+use crate::ops::set_id::CAPABILITY;
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::state::{State, failed, failed_inode, inode_at};
 use boomfs_client::{Attr, Caller, Client, Error, Ino, SetAttr, StatFs};
 use fuser::{Errno, FileAttr};

@@ -1,8 +1,8 @@
 //! Keeps the page cache from holding the old contents of a range once a write to it has returned (S13).
 
-use crate::handles::OpenFile;
-use crate::kernel_size::MAX_WAIT;
-use crate::overtaking_reads::{OvertakingReads, Write};
+use crate::open_files::handles::OpenFile;
+use crate::page_cache::kernel_size::MAX_WAIT;
+use crate::page_cache::overtaking_reads::{OvertakingReads, Write};
 use crate::state::State;
 use boomfs_client::Ino;
 use fuser::Errno;

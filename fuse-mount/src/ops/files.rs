@@ -4,13 +4,13 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::caller::Requester;
+use crate::calls::caller::Requester;
+use crate::calls::requests::Ticket;
 use crate::convert::OpenMode;
-use crate::handles::OpenFile;
-use crate::inode_update::InodeUpdate;
 use crate::inodes::Version;
+use crate::open_files::handles::OpenFile;
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::procfs;
-use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, name_of};
 use boomfs_client::{
     At, Attr, Caller, Client, CopySource, CreateFile, Error, FileWriter, HasMoreParts, Ino, Kind,

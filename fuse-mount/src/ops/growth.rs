@@ -6,8 +6,8 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::handles::OpenFile;
-use crate::inode_update::InodeUpdate;
+use crate::open_files::handles::OpenFile;
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::state::State;
 use boomfs_client::{Attr, Error};
 use std::time::Duration;

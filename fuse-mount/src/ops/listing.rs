@@ -4,14 +4,14 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::caller::Requester;
+use crate::calls::caller::Requester;
+use crate::calls::requests::Ticket;
 use crate::convert::{file_attr, file_type};
-use crate::dirs::{
+use crate::directories::dirs::{
     DirVersion, LARGEST_LISTING, LARGEST_PAGE, OpenDir, Page, Position, offset_after,
 };
-use crate::inode_update::InodeUpdate;
 use crate::kernel_permissions::Difference;
-use crate::requests::Ticket;
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::state::{State, failed_inode};
 use boomfs_client::{At, Attr, Caller, Entry, Error, Ino, Kind, errno};
 use fuser::{Errno, FileAttr, FileType};

@@ -5,10 +5,10 @@
 //! took them. The kernel's lock owner cannot identify that handle: it is derived from an address, which the next open
 //! may reuse before RELEASE arrives.
 
-use crate::handles::OpenFile;
-use crate::lock_grants::Scope;
+use crate::cached_names::lock_grants::Scope;
+use crate::calls::requests::Ticket;
+use crate::open_files::handles::OpenFile;
 use crate::procfs;
-use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Error, FileLock, Ino, LockOutcome, LockOwner};
 use fuser::{Errno, LockType};

@@ -1,11 +1,11 @@
 //! Namespace operations.
 
-use super::final_lookups::Found;
+use crate::cached_names::final_lookups::Found;
+use crate::calls::requests::Ticket;
 use crate::convert::{file_attr, is_checked_later};
-use crate::inode_update::InodeUpdate;
-use crate::prefetch::Touched;
+use crate::directories::prefetch::Touched;
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::procfs::{Purpose, SystemCall, Target};
-use crate::requests::Ticket;
 use crate::state::{State, failed, failed_inode, name_of};
 use boomfs_client::{At, Attr, Caller, Client, CreateFile, Ino, Kind, Mode};
 use fuser::{Errno, FileAttr, FileType};

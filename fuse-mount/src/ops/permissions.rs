@@ -7,13 +7,13 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::caller::Requester;
+use crate::cached_names::dentries::MAX_DEPTH;
+use crate::calls::caller::Requester;
+use crate::calls::requests::Ticket;
 use crate::convert::OpenMode;
-use crate::dentries::MAX_DEPTH;
-use crate::inode_update::InodeUpdate;
 use crate::kernel_permissions::{Difference, EXECUTE, Permissions, READ, WRITE};
+use crate::page_cache::inode_update::InodeUpdate;
 use crate::procfs;
-use crate::requests::Ticket;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Ino, errno};
 use fuser::Errno;
@@ -39,7 +39,7 @@ fn repeat(ticket: &Ticket, is_retry: bool) -> Result<(), Errno> {
 
 impl State {
     /// Checks an open against the file's current attributes, unless the kernel has done so.
-    pub(super) async fn check_permissions(
+    pub(crate) async fn check_permissions(
         &self,
         ticket: &Ticket,
         requester: &Requester,
@@ -104,7 +104,7 @@ impl State {
     }
 
     /// The identity that must be able to search the cached paths of an inode; `None` if there is nothing to check.
-    pub(super) fn searcher(&self, requester: &Requester, ino: Ino) -> Option<Caller> {
+    pub(crate) fn searcher(&self, requester: &Requester, ino: Ino) -> Option<Caller> {
         if requester.uid == 0 || !self.check_is_remote(ino) {
             return None;
         }
@@ -128,7 +128,7 @@ impl State {
 
     /// Handles the NameNode's refusal to search a cached path. The call may have started further down or taken another
     /// path, so the kernel decides, with current permissions.
-    pub(super) async fn recheck_directories(
+    pub(crate) async fn recheck_directories(
         &self,
         ticket: &Ticket,
         ino: Ino,

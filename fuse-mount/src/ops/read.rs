@@ -4,9 +4,9 @@
     reason = "a mount uses the real kernel and clock"
 )]
 
-use crate::handles::OpenFile;
-use crate::inode_update::RETRY;
-use crate::kernel_size::{ShortRead, Verdict};
+use crate::open_files::handles::OpenFile;
+use crate::page_cache::inode_update::RETRY;
+use crate::page_cache::kernel_size::{ShortRead, Verdict};
 use crate::state::{State, failed_inode};
 use boomfs_client::{Error, Ino};
 use bytes::Bytes;

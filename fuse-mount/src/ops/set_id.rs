@@ -1,6 +1,6 @@
 //! Clearing of set-id bits and file capabilities, which `FUSE_HANDLE_KILLPRIV_V2` leaves to the filesystem.
 
-use crate::caller::{CAP_FSETID, Requester};
+use crate::calls::caller::{CAP_FSETID, Requester};
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Ino, Kind, SetAttr, Xattr};
 use fuser::Errno;

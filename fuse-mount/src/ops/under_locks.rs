@@ -3,8 +3,8 @@
 //! A lock may protect any file. It covers the process that took it or opened its descriptor, and their descendants, as
 //! with flock(1).
 
-use crate::counters::Call;
-use crate::requests::Ticket;
+use crate::calls::counters::Call;
+use crate::calls::requests::Ticket;
 use crate::state::{State, failed};
 use boomfs_client::{Ino, KernelCall, LockHolders};
 use fuser::Errno;

@@ -1,8 +1,8 @@
 //! Keeps the writeback of a mapped page from undoing another mount's writes to the rest of it (S14).
 
-use crate::clean_pages::MAX_BYTES;
 use crate::convert::OpenMode;
-use crate::handles::OpenFile;
+use crate::open_files::handles::OpenFile;
+use crate::page_cache::clean_pages::MAX_BYTES;
 use crate::state::{State, failed_inode};
 use boomfs_client::{Attr, Caller, Error, Ino};
 use bytes::Bytes;

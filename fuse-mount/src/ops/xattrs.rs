@@ -1,8 +1,8 @@
 //! Extended attributes and POSIX ACLs.
 
-use super::set_id::CAPABILITY;
 use crate::acl;
-use crate::caller::{CAP_SYS_ADMIN, Requester};
+use crate::calls::caller::{CAP_SYS_ADMIN, Requester};
+use crate::ops::set_id::CAPABILITY;
 use crate::state::{State, failed_inode, inode_at};
 use boomfs_client::{Acl, Caller, Ino, SetAttr, Xattr};
 use fuser::Errno;
@@ -35,10 +35,10 @@ impl State {
     }
 
     pub(crate) async fn getxattr(&self, ino: Ino, name: &[u8]) -> Result<Vec<u8>, Errno> {
-        if name == crate::flush::NAME.as_bytes() {
+        if name == crate::mounting::flush::NAME.as_bytes() {
             return self.fsync_names().await.map(|()| Vec::new());
         }
-        if name == crate::flush::RETURN.as_bytes() {
+        if name == crate::mounting::flush::RETURN.as_bytes() {
             self.client.return_delegations(ino).await;
             return Ok(Vec::new());
         }

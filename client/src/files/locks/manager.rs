@@ -1,6 +1,6 @@
 //! Acquiring and releasing locks, locally and at the NameNode.
 
-use crate::blocks::layer::Blocks;
+use crate::blocks::datanodes::Blocks;
 use crate::describe::Subject;
 use crate::error::{Error, unexpected};
 use crate::files::closing::BackgroundCloses;
@@ -10,7 +10,7 @@ use crate::files::table::FileTable;
 use crate::files::tasks::{flush_before, flush_many};
 use crate::journal::record::{Change, Lock};
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::nanos;
 use crate::sync::Mutex;

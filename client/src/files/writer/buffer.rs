@@ -6,7 +6,7 @@ use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::writer::flush::Flush;
 use crate::files::writer::shared::Writer;
-use crate::journal::layer::NewWrite;
+use crate::journal::log::NewWrite;
 use crate::journal::record::Position;
 use crate::limits;
 use bytes::Bytes;

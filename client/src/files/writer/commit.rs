@@ -8,7 +8,7 @@ use crate::journal::record::Change;
 use crate::limits;
 use crate::retry::Deadline;
 use crate::session::hooks::Command;
-use crate::session::layer::Pending;
+use crate::session::submit::Pending;
 use boomfs_io::Boxed;
 use boomfs_wire::{Answer, BlockId, FromDataNode, Op, SetTime, ToDataNode, errno};
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use crate::error::{Error, expect_attr};
 use crate::files::writer::dirty::Dirty;
 use crate::files::writer::shared::{Sender, Writer};
 use crate::journal::contents::{Doubt, LeasedFile};
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::journal::record::Change;
 use crate::limits;
 use crate::metadata::setattr::SetAttr;

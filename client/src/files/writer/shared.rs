@@ -1,7 +1,7 @@
 //! The writer's fields and basic accessors. The sibling modules implement its operations.
 
 use crate::blocks::budget::Permit;
-use crate::blocks::layer::Blocks;
+use crate::blocks::datanodes::Blocks;
 use crate::blocks::layout::Layout;
 use crate::blocks::pipeline::Pipeline;
 use crate::blocks::pool::Pool;
@@ -9,9 +9,9 @@ use crate::describe::Subject;
 use crate::error::Error;
 use crate::files::opens::{LeasePeriod, Opens};
 use crate::files::writer::state::WriterState;
-use crate::journal::layer::Journal;
+use crate::journal::log::Journal;
 use crate::limits;
-use crate::metadata::layer::Metadata;
+use crate::metadata::dispatch::Metadata;
 use crate::metadata::revoked::Claim;
 use crate::retry::{Deadline, nanos};
 use crate::sync::Mutex;
