@@ -1,25 +1,14 @@
 //! IP networks as the allow lists of proxy users name them: `ADDRESS/BITS`, without host bits.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-fn prefix(address: IpAddr, bits: u32) -> Option<String> {
-    let base: IpAddr = match address {
-        IpAddr::V4(v4) => {
-            Ipv4Addr::from(v4.to_bits() & u32::MAX.unbounded_shl(32_u32.checked_sub(bits)?)).into()
-        }
-        IpAddr::V6(v6) => {
-            Ipv6Addr::from(v6.to_bits() & u128::MAX.unbounded_shl(128_u32.checked_sub(bits)?))
-                .into()
-        }
-    };
-    Some(format!("{base}/{bits}"))
-}
+use ipnet::IpNet;
+use std::net::IpAddr;
 
 /// All networks that contain an address, the largest first.
 pub(crate) fn around(address: &str) -> Vec<String> {
     match address.parse::<IpAddr>() {
         Ok(ip) => (0..)
-            .map_while(|bits| prefix(ip.to_canonical(), bits))
+            .map_while(|bits| IpNet::new(ip.to_canonical(), bits).ok())
+            .map(|network| network.trunc().to_string())
             .collect(),
         Err(_) => vec![address.to_owned()],
     }
@@ -28,10 +17,8 @@ pub(crate) fn around(address: &str) -> Vec<String> {
 /// The usual form of an address or network; `None` if the text is neither.
 #[must_use]
 pub fn parse_network(text: &str) -> Option<String> {
-    match text.split_once('/') {
-        Some((address, bits)) => prefix(address.parse().ok()?, bits.parse().ok()?),
-        None => text.parse::<IpAddr>().ok().and_then(|_| around(text).pop()),
-    }
+    let host = || Some(IpNet::from(text.parse::<IpAddr>().ok()?.to_canonical()));
+    Some(text.parse().ok().or_else(host)?.trunc().to_string())
 }
 
 #[cfg(test)]
