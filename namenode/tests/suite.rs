@@ -84,9 +84,6 @@ mod make_directories;
 #[path = "suite/members.rs"]
 mod members;
 
-#[path = "suite/docs.rs"]
-mod docs;
-
 #[path = "suite/datanodes.rs"]
 mod datanodes;
 

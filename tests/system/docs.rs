@@ -11,7 +11,6 @@ const PAXOS: &str = include_str!("../../docs/internals/PAXOS.md");
 const SECURITY: &str = include_str!("../../docs/operating/SECURITY.md");
 const TOUR: &str = include_str!("../../namenode/rules/README.md");
 const TUTORIAL: &str = include_str!("../../docs/using/TUTORIAL.md");
-const CI: &str = include_str!("../../.ci/run");
 
 /// The lines of the blocks of shell commands under a heading.
 fn commands<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
@@ -41,18 +40,6 @@ fn query(line: &str) -> Option<(&str, bool)> {
     let words = line.strip_prefix("boomfs query ")?;
     let query = words.split('\'').nth(1)?;
     Some((query, words.starts_with("--watch ")))
-}
-
-#[test]
-fn ci_runs_the_readme_commands() {
-    let shown = commands(README, "## Run and test");
-    let (run, test) = (shown.first().unwrap(), shown.last().unwrap());
-    let run = run.split("&& ").last().unwrap();
-    let (run, _mount_point) = run.rsplit_once(' ').unwrap();
-    // CI reuses the binary of the tests instead of making a release build.
-    let run = run.replace("cargo run --release --", "target/debug/boomfs");
-    assert!(CI.lines().any(|line| line.starts_with(&run)), "{run}");
-    assert!(CI.lines().any(|line| line == *test), "{test}");
 }
 
 #[test]

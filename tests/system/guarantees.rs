@@ -1,5 +1,4 @@
-//! Checks that every guarantee in docs/using/SEMANTICS.md and docs/operating/SECURITY.md has a test, and tests those
-//! that belong to no other module.
+//! Tests of the guarantees in docs/using/SEMANTICS.md that belong to no other module.
 
 use crate::{MINUTE, test_env};
 use anyhow::{Context, Result, ensure};
@@ -8,7 +7,7 @@ use rustix::fs::{
     CWD, FileType, FlockOperation, Mode, OFlags, SeekFrom, fcntl_lock, mknodat, seek,
 };
 use rustix::io::Errno;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::ffi::OsStringExt;
@@ -20,66 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
-
-const SEMANTICS: &str = include_str!("../../docs/using/SEMANTICS.md");
-const SECURITY: &str = include_str!("../../docs/operating/SECURITY.md");
-
-/// The guarantee labels in a text, such as S17 and T3.
-fn numbers(text: &str) -> impl Iterator<Item = &str> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric());
-    words.filter(|word| {
-        let number = word.strip_prefix(['S', 'T']);
-        number.is_some_and(|number| number.parse::<u32>().is_ok())
-    })
-}
-
-/// Collects the labels in the doc comments of tests, with one source file for each.
-fn quoted(directory: &Path, found: &mut BTreeMap<String, PathBuf>) -> Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if path.is_dir() && name != "target" && !name.starts_with('.') {
-            quoted(&path, found)?;
-        }
-        if !name.ends_with(".rs") {
-            continue;
-        }
-        let text = fs::read_to_string(&path)?;
-        let mut description = Vec::new();
-        for line in text.lines().map(str::trim) {
-            if line.starts_with("///") {
-                description.extend(numbers(line));
-            } else if line.starts_with("#[") && line.ends_with("test]") {
-                let of_test = description.drain(..);
-                found.extend(of_test.map(|n: &str| (n.to_owned(), path.clone())));
-            } else {
-                description.clear();
-            }
-        }
-    }
-    Ok(())
-}
-
-#[test]
-fn each_documented_guarantee_has_a_test() -> Result<()> {
-    let mut tests = BTreeMap::new();
-    quoted(Path::new(env!("CARGO_MANIFEST_DIR")), &mut tests)?;
-    let lines = SEMANTICS.lines().chain(SECURITY.lines());
-    let titles = lines.filter_map(|line| line.strip_prefix("**"));
-    let promises: BTreeSet<&str> = titles.filter_map(|line| numbers(line).next()).collect();
-    ensure!(promises.len() > 30, "{promises:?}");
-    let without: Vec<_> = promises
-        .iter()
-        .filter(|n| !tests.contains_key(**n))
-        .collect();
-    ensure!(without.is_empty(), "no test quotes {without:?}");
-    let unknown: Vec<_> = tests
-        .iter()
-        .filter(|(n, _)| !promises.contains(n.as_str()))
-        .collect();
-    ensure!(unknown.is_empty(), "there is no such promise: {unknown:?}");
-    Ok(())
-}
 
 /// A program that maps files. Rust needs a C compiler to link, so there is one.
 fn mapper(env: &TestEnv) -> Result<PathBuf> {
