@@ -135,6 +135,11 @@ fn snapshots_keep_their_trees_through_random_changes_and_a_failover() -> Result<
     boomfs(&["fsck"])?;
 
     boomfs(&["snapshot", "delete", "/d", "s0", "s5", "s2", "s3"])?;
+    // Each restore has left the snapshot that undoes it.
+    let safety = boomfs(&["query", "--format=csv", "? r(N) :- snapshot(Name: N);"])?;
+    let safety = Vec::from_iter(safety.lines().skip(1));
+    assert_eq!(safety.len(), expected.len(), "{safety:?}");
+    boomfs(&[&["snapshot", "delete", "/d"], safety.as_slice()].concat())?;
     fs(&["rm", "-r", "/d", "/copy"])?;
     let left = "left(1) :- block(_); left(2) :- past_inode(_); left(3) :- past_dentry(_); \
                 left(4) :- snapshot_slot(_); left(5) :- block_ref(_); left(6) :- block_holes(_); ? left(What);";

@@ -128,8 +128,15 @@ fn shipped_views_follow_a_partitioned_tree_across_a_restart() -> Result<()> {
         &["query", "? small_files(_);"],
         "boomfs view create small_files",
     )?;
+    // No test can make a file unused for 30 days, so the limit moves into the future.
+    let cold = commands.run(&["view", "show", "cold_data"])?;
+    let cold = commands.create("cold_data", &cold.replace("now() - 30d", "now() + 2d"))?;
     for name in SHIPPED {
-        let created = env.boomfs(&commands.words(&["view", "create", name]))?;
+        let create = match name {
+            "cold_data" => &cold[..],
+            _ => &["view", "create", name],
+        };
+        let created = env.boomfs(&commands.words(create))?;
         ensure!(
             created.stdout.contains("row(s)") && created.stderr.is_empty(),
             "{created}"
