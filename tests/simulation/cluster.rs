@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Block size of the cluster, bytes: small, so that a small file has several blocks.
-pub const BLOCK: usize = 64 << 10;
+pub(crate) const BLOCK: usize = 64 << 10;
 
-pub const NAMENODE: &str = "nn:9000";
+pub(crate) const NAMENODE: &str = "nn:9000";
 
 /// Deadline for background work, in virtual time.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Formats a new cluster, unless the data directory is already initialized.
-pub async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()> {
+pub(crate) async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()> {
     if !DataDir::is_made(io, data).await {
         let founding = BootstrapSettings {
             block_size,
@@ -34,7 +34,7 @@ pub async fn bootstrap_once(io: &Io, data: &Path, block_size: u64) -> Result<()>
 }
 
 /// A simulated cluster. Dropping it stops its nodes.
-pub struct Cluster {
+pub(crate) struct Cluster {
     world: World,
     namenode: Option<Server>,
     datanodes: BTreeMap<u32, DataNode>,
@@ -44,7 +44,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts a NameNode and DataNodes numbered from 1, and waits until they have registered.
-    pub async fn start(world: &World, datanodes: u32) -> Result<Cluster> {
+    pub(crate) async fn start(world: &World, datanodes: u32) -> Result<Cluster> {
         let mut cluster = Cluster {
             world: world.clone(),
             namenode: None,
@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     /// Starts or restarts the NameNode.
-    pub async fn start_namenode(&mut self) -> Result<()> {
+    pub(crate) async fn start_namenode(&mut self) -> Result<()> {
         let io = self.world.node("nn");
         let config = boomfs_namenode::Config {
             segment_bytes: 1 << 20,
@@ -72,12 +72,12 @@ impl Cluster {
     }
 
     /// Starts or restarts a DataNode and waits until it has registered.
-    pub async fn start_datanode(&mut self, number: u32) -> Result<()> {
+    pub(crate) async fn start_datanode(&mut self, number: u32) -> Result<()> {
         self.start_datanode_on(&datanode(number), number).await
     }
 
     /// Like [`Cluster::start_datanode`], with a host name for replica placement.
-    pub async fn start_datanode_on(&mut self, host: &str, number: u32) -> Result<()> {
+    pub(crate) async fn start_datanode_on(&mut self, host: &str, number: u32) -> Result<()> {
         let name = datanode(number);
         let listen = format!("{name}:9100");
         let mut config =
@@ -91,49 +91,49 @@ impl Cluster {
     }
 
     /// Gives a running DataNode a storage class.
-    pub fn set_class(&self, number: u32, class: &str) -> Result<()> {
+    pub(crate) fn set_class(&self, number: u32, class: &str) -> Result<()> {
         let node = self.datanodes.get(&number).context("it is down")?;
         node.set_labels(Some(class.to_owned()), false);
         Ok(())
     }
 
     /// Cuts the power of the NameNode.
-    pub fn crash_namenode(&mut self) {
+    pub(crate) fn crash_namenode(&mut self) {
         self.world.crash_with("nn", Unsynced::Random);
         self.namenode = None;
     }
 
     /// Cuts the power of a DataNode. A random part of its unsynced data survives.
-    pub fn crash_datanode(&mut self, number: u32) {
+    pub(crate) fn crash_datanode(&mut self, number: u32) {
         self.crash_datanode_with(number, Unsynced::Random);
     }
 
     /// Cuts the power of a DataNode.
-    pub fn crash_datanode_with(&mut self, number: u32, unsynced: Unsynced) {
+    pub(crate) fn crash_datanode_with(&mut self, number: u32, unsynced: Unsynced) {
         self.world.crash_with(&datanode(number), unsynced);
         self.datanodes.remove(&number);
     }
 
     /// A snapshot of a DataNode's disk.
-    pub fn snapshot(&self, number: u32) -> Snapshot {
+    pub(crate) fn snapshot(&self, number: u32) -> Snapshot {
         self.world.seen(&datanode(number))
     }
 
     /// Stops a DataNode and starts it on a snapshot.
-    pub async fn roll_back(&mut self, number: u32, snapshot: &Snapshot) -> Result<()> {
+    pub(crate) async fn roll_back(&mut self, number: u32, snapshot: &Snapshot) -> Result<()> {
         self.crash_datanode(number);
         load_snapshot(&self.world, &datanode(number), snapshot).await?;
         self.start_datanode(number).await
     }
 
     /// A client with a session, on a node of its own.
-    pub async fn client(&self, name: &str) -> Result<Client> {
+    pub(crate) async fn client(&self, name: &str) -> Result<Client> {
         let config = boomfs_client::Config::new(vec![NAMENODE.to_owned()], name);
         Ok(Client::connect(self.world.node(name), config).await?)
     }
 
     /// Stops everything cleanly.
-    pub async fn stop(mut self) -> Result<()> {
+    pub(crate) async fn stop(mut self) -> Result<()> {
         for (_, node) in std::mem::take(&mut self.datanodes) {
             node.shutdown().await;
         }
@@ -144,10 +144,10 @@ impl Cluster {
 }
 
 /// The files of a disk, with their contents.
-pub type Snapshot = Vec<(PathBuf, Vec<u8>)>;
+pub(crate) type Snapshot = Vec<(PathBuf, Vec<u8>)>;
 
 /// Replaces a node's disk.
-pub async fn load_snapshot(world: &World, name: &str, snapshot: &Snapshot) -> Result<()> {
+pub(crate) async fn load_snapshot(world: &World, name: &str, snapshot: &Snapshot) -> Result<()> {
     world.crash_and_lose_disk(name);
     let io = world.node(name);
     for (path, bytes) in snapshot {
@@ -166,7 +166,7 @@ fn datanode(number: u32) -> String {
 }
 
 /// Awaits an operation and records its outcome in the trace.
-pub async fn noted<T: Debug, E: Debug>(
+pub(crate) async fn noted<T: Debug, E: Debug>(
     world: &World,
     what: &str,
     act: impl Future<Output = Result<T, E>>,
@@ -177,7 +177,7 @@ pub async fn noted<T: Debug, E: Debug>(
 }
 
 /// Polls a query until its rows satisfy `wanted`.
-pub async fn until(
+pub(crate) async fn until(
     io: &Io,
     client: &Client,
     query: &str,

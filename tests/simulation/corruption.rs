@@ -15,7 +15,7 @@ const AGE: Duration = Duration::from_millis(150);
 
 /// The corruption injected so far.
 #[derive(Default)]
-pub struct Corruption {
+pub(crate) struct Corruption {
     namenode: Option<usize>,
     blocks: BTreeSet<u64>,
 }
@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Waits until scrubbing has replaced all corrupted replicas.
-    pub async fn until_repaired(&self) -> Result<()> {
+    pub(crate) async fn until_repaired(&self) -> Result<()> {
         let corruption = self.corruption.borrow().blocks.clone();
         let started = self.io.mono_ns();
         loop {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// Checks that each of the three DataNodes can serve all files alone.
-pub async fn check_each(user: &User) -> Result<()> {
+pub(crate) async fn check_each(user: &User) -> Result<()> {
     let cut = |number: u32, on| user.world.partition("user", &format!("dn{number}"), on);
     for number in 1..=3 {
         for other in (1..=3).filter(|other| *other != number) {

@@ -31,7 +31,7 @@ const UNSETTLED: &str = r#"left("conversion", Block) :- pending_conversion(Block
     ? left(What, Block);"#;
 
 /// A cluster with one file.
-pub struct Scene {
+pub(crate) struct Scene {
     world: World,
     pub io: Io,
     pub cluster: Cluster,
@@ -42,7 +42,7 @@ pub struct Scene {
 
 impl Scene {
     /// DataNode N is on the host that the Nth letter names.
-    pub async fn start(world: &World, hosts: &str) -> Result<Scene> {
+    pub(crate) async fn start(world: &World, hosts: &str) -> Result<Scene> {
         let mut cluster = Cluster::start(world, 0).await?;
         for (number, host) in (1..).zip(hosts.chars()) {
             cluster.start_datanode_on(&host.to_string(), number).await?;
@@ -76,16 +76,16 @@ impl Scene {
         Ok(())
     }
 
-    pub async fn command(&self, op: Op) -> Result<()> {
+    pub(crate) async fn command(&self, op: Op) -> Result<()> {
         Ok(self.client.command(&ROOT, op).await.map(drop)?)
     }
 
-    pub async fn set_code(&self, data: u32, parity: u32) -> Result<()> {
+    pub(crate) async fn set_code(&self, data: u32, parity: u32) -> Result<()> {
         let code = Some(ErasureCode { data, parity });
         self.command(Op::SetErasureCode { ino: Ino(1), code }).await
     }
 
-    pub async fn rows<T: DeserializeOwned + Ord>(&self, query: &str) -> Result<Vec<T>> {
+    pub(crate) async fn rows<T: DeserializeOwned + Ord>(&self, query: &str) -> Result<Vec<T>> {
         let rows = self.client.query(query, 1000).await?.rows;
         let mut rows = rows
             .iter()
@@ -95,11 +95,11 @@ impl Scene {
         Ok(rows)
     }
 
-    pub async fn until_none(&self, query: &str) -> Result<()> {
+    pub(crate) async fn until_none(&self, query: &str) -> Result<()> {
         until(&self.io, &self.client, query, <[_]>::is_empty).await
     }
 
-    pub async fn settle(&self) -> Result<()> {
+    pub(crate) async fn settle(&self) -> Result<()> {
         self.until_none(UNSETTLED).await
     }
 
@@ -111,7 +111,7 @@ impl Scene {
         Ok(())
     }
 
-    pub async fn id(&self, number: u32) -> Result<NodeId> {
+    pub(crate) async fn id(&self, number: u32) -> Result<NodeId> {
         let rows: Vec<(u64,)> = self
             .rows(&format!(
                 "? r(Node) :- datanode_at(Node, \"dn{number}:9100\");"
@@ -134,7 +134,7 @@ impl Scene {
     }
 
     /// Reads the whole file and some ranges with a new client.
-    pub async fn verify(&self) -> Result<()> {
+    pub(crate) async fn verify(&self) -> Result<()> {
         let client = self.cluster.client("reader").await?;
         let (reader, mut numbers) = (
             client.open_read(self.ino).await?,

@@ -142,7 +142,11 @@ impl Run {
     }
 }
 
-pub async fn check_histories(world: &World, shared: &Arc<Shared>, group: &Group) -> Result<()> {
+pub(crate) async fn check_histories(
+    world: &World,
+    shared: &Arc<Shared>,
+    group: &Group,
+) -> Result<()> {
     let log = &shared.log;
     log.check(shared.io.clone(), group.addrs(), shared.ground)
         .await?;

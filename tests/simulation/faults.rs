@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// A fault or a repair. Nodes are numbered from 0, NameNodes first. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// A node crashes and restarts after the given time.
     Crash(usize, Unsynced, u64),
     /// A NameNode loses its disk and is replaced at the same address.
@@ -51,15 +51,15 @@ pub enum Fault {
 
 /// A fault and its time from the start of the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimedFault {
+pub(crate) struct TimedFault {
     pub at_ms: u64,
     pub fault: Fault,
 }
 
 /// Maximum clock drift with lease reads, ppm. Any two clocks differ by less than 10%.
-pub const DRIFT: u64 = 40_000;
+pub(crate) const DRIFT: u64 = 40_000;
 /// Maximum clock drift with quorum-confirmed reads, ppm.
-pub const WILD_DRIFT: u64 = 400_000;
+pub(crate) const WILD_DRIFT: u64 = 400_000;
 
 struct Draw<'a> {
     io: &'a Io,
@@ -113,7 +113,7 @@ impl Draw<'_> {
 }
 
 /// Draws a schedule of `span_ms` with clock drift of at most `drift` ppm.
-pub fn plan(
+pub(crate) fn plan(
     io: &Io,
     namenodes: usize,
     datanodes: usize,
@@ -166,7 +166,7 @@ pub fn plan(
 }
 
 /// Parses a selection of faults such as `3,17,20`. `None` selects all.
-pub fn kept(text: Option<&str>) -> Result<Option<BTreeSet<usize>>> {
+pub(crate) fn kept(text: Option<&str>) -> Result<Option<BTreeSet<usize>>> {
     let Some(text) = text else {
         return Ok(None);
     };
@@ -180,7 +180,7 @@ pub fn kept(text: Option<&str>) -> Result<Option<BTreeSet<usize>>> {
 
 /// Finds a small subset of faults that still `fails`, in at most `tries` runs. It removes chunks of decreasing size, a
 /// simplified form of Zeller and Hildebrandt's ddmin.
-pub fn shrink(
+pub(crate) fn shrink(
     all: BTreeSet<usize>,
     tries: usize,
     mut fails: impl FnMut(&BTreeSet<usize>) -> bool,

@@ -56,7 +56,7 @@ enum Running {
 
 /// A handle to the cluster. Clones share it.
 #[derive(Clone)]
-pub struct Group {
+pub(crate) struct Group {
     world: World,
     io: Io,
     namenodes: usize,
@@ -85,12 +85,12 @@ fn first_id(at: usize) -> NodeId {
 
 impl Group {
     /// Bootstraps a cluster on the first NameNode and adds the other nodes.
-    pub async fn start(world: &World, namenodes: usize, datanodes: usize) -> Result<Group> {
+    pub(crate) async fn start(world: &World, namenodes: usize, datanodes: usize) -> Result<Group> {
         Group::start_with(world, namenodes, datanodes, Reads::Lease).await
     }
 
     /// Like [`Group::start`], with a read mode.
-    pub async fn start_with(
+    pub(crate) async fn start_with(
         world: &World,
         namenodes: usize,
         datanodes: usize,
@@ -100,7 +100,7 @@ impl Group {
     }
 
     /// Like [`Group::start_with`], with settings for elections and leases.
-    pub async fn start_with_timing(
+    pub(crate) async fn start_with_timing(
         world: &World,
         (namenodes, datanodes): (usize, usize),
         reads: Reads,
@@ -139,7 +139,7 @@ impl Group {
     }
 
     /// Starts the first NameNode of a second group of `namenodes`, which has no directory yet.
-    pub async fn start_beside(&self, namenodes: usize) -> Result<Group> {
+    pub(crate) async fn start_beside(&self, namenodes: usize) -> Result<Group> {
         let numbers = (1_000..).map(|at| at * APART).take(namenodes);
         let group = Group {
             namenodes,
@@ -160,7 +160,7 @@ impl Group {
     }
 
     /// Hands a directory to a group from [`Group::start_beside`], and adds its other NameNodes.
-    pub async fn attach(&self, dir: Ino) -> Result<()> {
+    pub(crate) async fn attach(&self, dir: Ino) -> Result<()> {
         let root = self
             .root
             .clone()
@@ -186,7 +186,7 @@ impl Group {
     }
 
     /// The host name of a node.
-    pub fn host(&self, at: usize) -> String {
+    pub(crate) fn host(&self, at: usize) -> String {
         if self.root.is_some() {
             format!("pn{at}")
         } else if at < self.namenodes {
@@ -196,12 +196,12 @@ impl Group {
         }
     }
 
-    pub fn addr(&self, at: usize) -> String {
+    pub(crate) fn addr(&self, at: usize) -> String {
         format!("{}:9000", self.host(at))
     }
 
     /// Where the NameNodes listen.
-    pub fn addrs(&self) -> Vec<String> {
+    pub(crate) fn addrs(&self) -> Vec<String> {
         (0..self.namenodes).map(|at| self.addr(at)).collect()
     }
 
@@ -216,18 +216,18 @@ impl Group {
     }
 
     /// A client host with an admin certificate.
-    pub fn user(&self, host: &str) -> Result<Io> {
+    pub(crate) fn user(&self, host: &str) -> Result<Io> {
         self.with_certificate(host, role::ADMIN, 1)
     }
 
     /// A host that knows the CA's fingerprint but has no certificate.
-    pub fn unenrolled_host(&self, host: &str) -> Result<Io> {
+    pub(crate) fn unenrolled_host(&self, host: &str) -> Result<Io> {
         let keys = Keys::enrolling(self.authority.fingerprint())?;
         Ok(self.world.node(host).with_keys(Arc::new(keys)))
     }
 
     /// A host with a certificate for this role and ID.
-    pub fn with_certificate(&self, host: &str, role: &str, number: u64) -> Result<Io> {
+    pub(crate) fn with_certificate(&self, host: &str, role: &str, number: u64) -> Result<Io> {
         let (io, role) = (self.world.node(host), role.to_owned());
         let own = self
             .authority
@@ -328,7 +328,7 @@ impl Group {
     }
 
     /// The nonce that identifies a NameNode's data directory.
-    pub fn nonce(&self, at: usize) -> Option<u64> {
+    pub(crate) fn nonce(&self, at: usize) -> Option<u64> {
         match self.nodes.borrow().get(at) {
             Some(Some(Running::NameNode(server))) => Some(server.nonce()),
             _ => None,
@@ -495,7 +495,7 @@ impl Group {
     }
 
     /// Injects a fault. A fault that does not apply, such as crashing a stopped node, is ignored.
-    pub fn inject(&self, fault: Fault) {
+    pub(crate) fn inject(&self, fault: Fault) {
         let world = &self.world;
         match fault {
             Fault::Crash(at, unsynced, down_ms) if self.runs(at) => {
@@ -570,7 +570,7 @@ impl Group {
     }
 
     /// The nodes that are not running.
-    pub async fn ended(&self) -> Result<Vec<usize>> {
+    pub(crate) async fn ended(&self) -> Result<Vec<usize>> {
         let asked = (0..self.count()).map(|at| {
             let group = self.clone();
             let ended = async move { group.has_ended(at).await.then_some(at) };
@@ -605,7 +605,7 @@ impl Group {
     }
 
     /// The error with which a NameNode exited.
-    pub async fn why_ended(&self, at: usize) -> Result<String> {
+    pub(crate) async fn why_ended(&self, at: usize) -> Result<String> {
         let running = match self.nodes.borrow_mut().get_mut(at) {
             Some(place) => place.take(),
             None => None,
@@ -624,7 +624,7 @@ impl Group {
     }
 
     /// Heals the network and the disks, and restarts stopped nodes.
-    pub async fn calm(&self) -> Result<()> {
+    pub(crate) async fn calm(&self) -> Result<()> {
         self.heal_all();
         self.world.set_latency_ms(0, 2);
         for at in 0..self.count() {
@@ -650,7 +650,7 @@ impl Group {
     }
 
     /// Waits until all NameNodes have the same replicated state.
-    pub async fn settle(&self) -> Result<()> {
+    pub(crate) async fn settle(&self) -> Result<()> {
         let started = self.io.mono_ns();
         let mut last = String::new();
         while Duration::from_nanos(self.io.mono_ns() - started) < TIMEOUT {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const UNDER_REPLICATED: &str = "? short(B, H, W) :- under_replicated(B, H, W);";
 
 /// Applies each operation to both the cluster and the expected `files`.
-pub struct User {
+pub(crate) struct User {
     pub world: World,
     pub io: Io,
     pub client: Client,
@@ -30,7 +30,7 @@ fn at(path: &str) -> At {
 }
 
 /// Pseudorandom bytes.
-pub fn pattern(seed: u64, len: usize) -> Vec<u8> {
+pub(crate) fn pattern(seed: u64, len: usize) -> Vec<u8> {
     boomfs_io::pattern(seed, len).into()
 }
 
@@ -43,7 +43,7 @@ fn put(contents: &mut Vec<u8>, offset: usize, data: &[u8]) {
 
 impl User {
     /// Connects a client with an empty model.
-    pub async fn new(world: &World, cluster: &Cluster) -> Result<User> {
+    pub(crate) async fn new(world: &World, cluster: &Cluster) -> Result<User> {
         Ok(User {
             world: world.clone(),
             io: world.node("user"),
@@ -53,14 +53,14 @@ impl User {
         })
     }
 
-    pub async fn make_directory(&self, path: &str) -> Result<()> {
+    pub(crate) async fn make_directory(&self, path: &str) -> Result<()> {
         let at = at(path);
         let made = self.client.mkdir(&self.caller, &at, 0o755);
         noted(&self.world, &format!("mkdir {path}"), made).await?;
         Ok(())
     }
 
-    pub async fn create(&mut self, path: &str) -> Result<()> {
+    pub(crate) async fn create(&mut self, path: &str) -> Result<()> {
         let file = CreateFile {
             exclusive: true,
             ..CreateFile::file(0o644)
@@ -72,7 +72,7 @@ impl User {
         Ok(())
     }
 
-    pub async fn ino(&self, path: &str) -> Result<Ino> {
+    pub(crate) async fn ino(&self, path: &str) -> Result<Ino> {
         let at = at(path);
         let found = self.client.lookup(&self.caller, &at, true);
         Ok(noted(&self.world, &format!("lookup {path}"), found)
@@ -81,7 +81,7 @@ impl User {
     }
 
     /// Writes to a file and closes it without syncing.
-    pub async fn write(&mut self, path: &str, offset: usize, data: Vec<u8>) -> Result<()> {
+    pub(crate) async fn write(&mut self, path: &str, offset: usize, data: Vec<u8>) -> Result<()> {
         let ino = self.ino(path).await?;
         let writer = self.client.open_write(&self.caller, ino).await?;
         let what = format!("write {path} at {offset}");
@@ -96,7 +96,7 @@ impl User {
         Ok(())
     }
 
-    pub async fn append(&mut self, path: &str, data: Vec<u8>) -> Result<()> {
+    pub(crate) async fn append(&mut self, path: &str, data: Vec<u8>) -> Result<()> {
         let ino = self.ino(path).await?;
         let writer = self.client.open_write(&self.caller, ino).await?;
         let appended = writer.append(Bytes::from(data.clone()));
@@ -109,7 +109,7 @@ impl User {
         Ok(())
     }
 
-    pub async fn rename(&mut self, from: &str, to: &str) -> Result<()> {
+    pub(crate) async fn rename(&mut self, from: &str, to: &str) -> Result<()> {
         let (old, new) = (at(from), at(to));
         let renamed = self.client.rename(&self.caller, &old, &new, false, false);
         noted(&self.world, &format!("rename {from} {to}"), renamed).await?;
@@ -118,7 +118,7 @@ impl User {
         Ok(())
     }
 
-    pub async fn unlink(&mut self, path: &str) -> Result<()> {
+    pub(crate) async fn unlink(&mut self, path: &str) -> Result<()> {
         let at = at(path);
         let unlinked = self.client.unlink(&self.caller, &at);
         noted(&self.world, &format!("unlink {path}"), unlinked).await?;
@@ -127,7 +127,7 @@ impl User {
     }
 
     /// Compares all file names and contents with the model.
-    pub async fn check(&self) -> Result<()> {
+    pub(crate) async fn check(&self) -> Result<()> {
         for (path, contents) in &self.files {
             let ino = self.ino(path).await?;
             let reader = self.client.open_read(ino).await?;
@@ -164,13 +164,13 @@ impl User {
     }
 
     /// Waits until some block lacks replicas.
-    pub async fn short_of_replicas(&self) -> Result<()> {
+    pub(crate) async fn short_of_replicas(&self) -> Result<()> {
         let short = |rows: &[String]| !rows.is_empty();
         until(&self.io, &self.client, UNDER_REPLICATED, short).await
     }
 
     /// Waits until every block has all its replicas.
-    pub async fn repaired(&self) -> Result<()> {
+    pub(crate) async fn repaired(&self) -> Result<()> {
         let none = |rows: &[String]| rows.is_empty();
         until(&self.io, &self.client, UNDER_REPLICATED, none).await
     }

@@ -18,7 +18,7 @@ const LIMITS: [u64; 8] = [
 ];
 
 /// The frames whose names start with one of these prefixes.
-pub fn frames(begin: &[&str]) -> Vec<Vec<u8>> {
+pub(crate) fn frames(begin: &[&str]) -> Vec<Vec<u8>> {
     let of_line = |line: &str| {
         let (name, digits) = line.split_once(' ')?;
         let wanted = begin.iter().any(|begin| name.starts_with(begin));
@@ -30,7 +30,7 @@ pub fn frames(begin: &[&str]) -> Vec<Vec<u8>> {
 }
 
 /// Repairs the lengths and checksum of a mutated frame, so that it reaches the decoder.
-pub fn arrives(frame: &mut Vec<u8>) {
+pub(crate) fn arrives(frame: &mut Vec<u8>) {
     frame.resize(frame.len().max(PREFIX), 0);
     let header = u32::try_from(frame.len() - PREFIX).unwrap_or(u32::MAX);
     frame.splice(8..16, [header.to_le_bytes(), [0; 4]].concat());
@@ -40,7 +40,7 @@ pub fn arrives(frame: &mut Vec<u8>) {
 }
 
 /// Applies one to four mutations chosen by `draw`.
-pub fn change(bytes: &mut Vec<u8>, mut draw: impl FnMut() -> u64) {
+pub(crate) fn change(bytes: &mut Vec<u8>, mut draw: impl FnMut() -> u64) {
     let mut index = |most: usize| usize::try_from(draw() % (most as u64 + 1)).unwrap_or(0);
     for _ in 0..=index(3) {
         let at = index(bytes.len().saturating_sub(1));

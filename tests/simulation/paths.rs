@@ -2,36 +2,36 @@
 
 use boomfs_client::{At, Caller, Ino, SetAttr};
 
-pub const ROOT: Caller = Caller {
+pub(crate) const ROOT: Caller = Caller {
     uid: 0,
     gid: 0,
     groups: Vec::new(),
 };
 
 /// The inode itself.
-pub fn inode(base: Ino) -> At {
+pub(crate) fn inode(base: Ino) -> At {
     At { base, path: vec![] }
 }
 
 /// A name in a directory.
-pub fn child(base: Ino, name: impl Into<Vec<u8>>) -> At {
+pub(crate) fn child(base: Ino, name: impl Into<Vec<u8>>) -> At {
     let path = vec![name.into()];
     At { base, path }
 }
 
 /// A name in the root directory.
-pub fn in_root(name: impl Into<Vec<u8>>) -> At {
+pub(crate) fn in_root(name: impl Into<Vec<u8>>) -> At {
     child(Ino::ROOT, name)
 }
 
 /// A path below a directory. Empty components are skipped.
-pub fn below(base: Ino, path: &str) -> At {
+pub(crate) fn below(base: Ino, path: &str) -> At {
     let names = path.split('/').filter(|name| !name.is_empty());
     let path = names.map(Vec::from).collect();
     At { base, path }
 }
 
-pub fn chmod(mode: u32) -> SetAttr {
+pub(crate) fn chmod(mode: u32) -> SetAttr {
     SetAttr {
         mode: Some(mode),
         ..SetAttr::default()

@@ -18,13 +18,13 @@ const MARK: usize = 16;
 const TRASHED: usize = 2;
 
 /// The path and contents of a file.
-pub type Stored = (PathBuf, Vec<u8>);
+pub(crate) type Stored = (PathBuf, Vec<u8>);
 
 /// A block of a closed file: its number, its generation and its length.
-pub type Closed = (u64, u64, usize);
+pub(crate) type Closed = (u64, u64, usize);
 
 /// The parts of a replica in a file.
-pub struct Found<'a> {
+pub(crate) struct Found<'a> {
     pub file: &'a Stored,
     /// For a packed replica, without the fields that this module needs to find the next record.
     pub header: Range<usize>,
@@ -40,7 +40,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
 }
 
 /// The replica, if it is complete and current. A file of its own takes precedence over a segment.
-pub fn find<'a>(disk: &'a [Stored], closed: &Closed) -> Option<Found<'a>> {
+pub(crate) fn find<'a>(disk: &'a [Stored], closed: &Closed) -> Option<Found<'a>> {
     let (block, generation, length) = *closed;
     let (upper, lower) = (block >> 24, block >> 12 & 0xfff);
     let path = PathBuf::from(format!(
@@ -104,7 +104,7 @@ fn find_packed<'a>(file: &'a Stored, &(block, generation, length): &Closed) -> O
 }
 
 /// The checksums and data of a replica, if it is complete and current.
-pub fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(Vec<u32>, &'a [u8])> {
+pub(crate) fn contents<'a>(disk: &'a [Stored], closed: &Closed) -> Option<(Vec<u32>, &'a [u8])> {
     let found = find(disk, closed)?;
     let (sums, _) = found.file.1.get(found.sums)?.as_chunks();
     let sums = sums.iter().map(|sum| u32::from_le_bytes(*sum) ^ found.mask);

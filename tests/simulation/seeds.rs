@@ -8,7 +8,7 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Reads a number from an environment variable.
-pub fn number(name: &str, default: u64) -> Result<u64> {
+pub(crate) fn number(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| {
         text.parse()
             .with_context(|| format!("{name} must be a number, not {text:?}"))
@@ -16,14 +16,14 @@ pub fn number(name: &str, default: u64) -> Result<u64> {
 }
 
 /// The count for this run, given the count at scale 10. Rounds up, so that no test is skipped.
-pub fn scaled(at_ten: u64) -> Result<u64> {
+pub(crate) fn scaled(at_ten: u64) -> Result<u64> {
     let scale = number("BOOMFS_TEST_SCALE", 1)?;
     ensure!(scale > 0, "BOOMFS_TEST_SCALE must be at least 1");
     Ok(at_ten.saturating_mul(scale).div_ceil(10))
 }
 
 /// Runs seeds on all cores until one returns a value. A panic in any seed fails the caller.
-pub fn first<T: Send>(
+pub(crate) fn first<T: Send>(
     seeds: RangeInclusive<u64>,
     run: impl Fn(u64) -> Option<T> + Sync,
 ) -> Option<T> {

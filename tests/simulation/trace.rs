@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 const BEFORE: usize = 20;
 
 /// Checks that two traces are equal. The error shows the first difference with its context.
-pub fn same(first: &str, second: &str) -> Result<()> {
+pub(crate) fn same(first: &str, second: &str) -> Result<()> {
     if first == second {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use boomfs_tests::{Process, TestEnv, eventually};
 use serde_json::Value;
 
 /// Starts a NameNode and returns its process and address.
-pub fn namenode(env: &TestEnv) -> Result<(Process, String)> {
+pub(crate) fn namenode(env: &TestEnv) -> Result<(Process, String)> {
     let data = env.path("namenode").display().to_string();
     env.boomfs(&["namenode", "format", "--data", &data])?.ok()?;
     let mut process = env.start(&["namenode", "--data", &data, "--listen", "127.0.0.1:0"])?;
@@ -16,7 +16,7 @@ pub fn namenode(env: &TestEnv) -> Result<(Process, String)> {
 }
 
 /// Starts a DataNode in the environment.
-pub fn datanode(
+pub(crate) fn datanode(
     env: &TestEnv,
     name: &str,
     host: &str,

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use boomfs_tests::{Numbers, Process, TestEnv, Up, eventually};
 use std::collections::BTreeSet;
 
-pub const PARTITIONS: [&str; 6] = [
+pub(crate) const PARTITIONS: [&str; 6] = [
     "--datanodes",
     "1",
     "--partition",
@@ -15,7 +15,7 @@ pub const PARTITIONS: [&str; 6] = [
 ];
 
 /// Inode numbers differ between the clusters, so results have only what this script sets.
-pub const TREE: &str = r#"
+pub(crate) const TREE: &str = r#"
 mkdir -p a deep/b deep/c
 n=0
 for d in . a deep deep/b deep/c; do
@@ -191,7 +191,7 @@ fn random_queries_equal_those_on_an_unpartitioned_copy() -> Result<()> {
 }
 
 /// The rows that a subscription has added and not removed.
-pub fn watched(watch: &Process) -> Result<BTreeSet<String>> {
+pub(crate) fn watched(watch: &Process) -> Result<BTreeSet<String>> {
     let mut rows = BTreeSet::new();
     for line in watch.stdout() {
         // The second field is the number of the run.

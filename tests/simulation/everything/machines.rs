@@ -30,7 +30,7 @@ const ADMIN: &str = "admin";
 /// The files of a disk and their contents.
 type Snapshot = Vec<(PathBuf, Vec<u8>)>;
 
-pub struct Machines {
+pub(crate) struct Machines {
     world: World,
     /// The handles that keep the servers running.
     running: RefCell<BTreeMap<Node, Box<dyn Any>>>,
@@ -40,7 +40,7 @@ pub struct Machines {
 }
 
 impl Machines {
-    pub fn new(world: &World) -> Machines {
+    pub(crate) fn new(world: &World) -> Machines {
         Machines {
             world: world.clone(),
             running: RefCell::default(),
@@ -51,7 +51,7 @@ impl Machines {
     }
 
     /// The rounds and faults so far, with their times.
-    pub fn told(&self) -> String {
+    pub(crate) fn told(&self) -> String {
         self.told.borrow().join("\n")
     }
 

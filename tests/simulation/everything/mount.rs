@@ -12,14 +12,14 @@ fn call<'a, T>(act: impl Future<Output = Result<T, Error>> + 'a) -> Call<'a, T> 
     Box::pin(async move { act.await.map_err(as_io) })
 }
 
-pub struct SimulatedMount {
+pub(crate) struct SimulatedMount {
     world: World,
     host: String,
     client: Client,
 }
 
 impl SimulatedMount {
-    pub async fn start(
+    pub(crate) async fn start(
         world: &World,
         host: String,
         namenodes: Vec<String>,

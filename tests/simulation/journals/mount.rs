@@ -8,10 +8,10 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub const JOURNAL: &str = "/journal";
+pub(crate) const JOURNAL: &str = "/journal";
 
 #[derive(Clone, Debug)]
-pub enum Call {
+pub(crate) enum Call {
     Mkdir(At),
     Create(At),
     Write(Ino, u64, Bytes),
@@ -24,14 +24,14 @@ pub enum Call {
 }
 
 /// One process of the mount.
-pub struct Worker {
+pub(crate) struct Worker {
     pub client: Client,
     writers: BTreeMap<Ino, FileWriter>,
 }
 
 impl Worker {
     /// Continues from the journal on the node's disk, or runs without one.
-    pub async fn start(io: Io, config: Config, has_journal: bool) -> Result<Worker> {
+    pub(crate) async fn start(io: Io, config: Config, has_journal: bool) -> Result<Worker> {
         let client = if has_journal {
             let _ = io.create_dir_all(Path::new(JOURNAL)).await;
             let _ = io.sync_dir(Path::new("/")).await;
@@ -46,7 +46,12 @@ impl Worker {
     }
 
     /// Returns the inode that the call has created or used.
-    pub async fn serve(&mut self, id: u64, is_resent: bool, call: &Call) -> Result<Ino, Error> {
+    pub(crate) async fn serve(
+        &mut self,
+        id: u64,
+        is_resent: bool,
+        call: &Call,
+    ) -> Result<Ino, Error> {
         let locks = Vec::new();
         let request = KernelCall {
             id,
@@ -119,7 +124,7 @@ impl Worker {
     }
 
     /// Closes all files, and waits until the cluster has everything.
-    pub async fn drain(&mut self) {
+    pub(crate) async fn drain(&mut self) {
         for ino in Vec::from_iter(self.writers.keys().copied()) {
             let _ = self.close(ino).await;
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// All that a restore promises about an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub is_dir: bool,
     /// The attributes and the checksum of the data.
     pub state: String,
@@ -17,17 +17,17 @@ pub struct Entry {
     pub link: String,
 }
 
-pub type Tree = BTreeMap<String, Entry>;
+pub(crate) type Tree = BTreeMap<String, Entry>;
 
-pub fn at(path: &str) -> At {
+pub(crate) fn at(path: &str) -> At {
     below(Ino::ROOT, path)
 }
 
-pub async fn ino(client: &Client, path: &str) -> Result<Ino, Error> {
+pub(crate) async fn ino(client: &Client, path: &str) -> Result<Ino, Error> {
     Ok(client.lookup(&ROOT, &at(path), false).await?.ino)
 }
 
-pub async fn read(client: &Client, ino: Ino) -> Result<Vec<u8>> {
+pub(crate) async fn read(client: &Client, ino: Ino) -> Result<Vec<u8>> {
     client.forget_places(ino);
     let (reader, mut all) = (client.open_read(ino).await?, Vec::new());
     loop {
@@ -39,7 +39,7 @@ pub async fn read(client: &Client, ino: Ino) -> Result<Vec<u8>> {
 }
 
 /// Creates the file if need be. The data is not synced.
-pub async fn write(
+pub(crate) async fn write(
     client: &Client,
     caller: &Caller,
     path: &str,
@@ -60,7 +60,7 @@ pub async fn write(
     writer.close().await
 }
 
-pub async fn describe(client: &Client, top: &str) -> Result<Tree> {
+pub(crate) async fn describe(client: &Client, top: &str) -> Result<Tree> {
     let mut left = BTreeMap::from([(String::new(), client.lookup(&ROOT, &at(top), false).await?)]);
     let (mut tree, mut links) = (Tree::new(), BTreeMap::new());
     while let Some((path, attr)) = left.pop_first() {
@@ -106,7 +106,7 @@ pub async fn describe(client: &Client, top: &str) -> Result<Tree> {
 }
 
 /// Lists the paths at which two trees differ, for a message.
-pub fn differences(left: &Tree, right: &Tree) -> String {
+pub(crate) fn differences(left: &Tree, right: &Tree) -> String {
     let paths = left
         .keys()
         .chain(right.keys().filter(|path| !left.contains_key(*path)));
@@ -118,7 +118,7 @@ pub fn differences(left: &Tree, right: &Tree) -> String {
 }
 
 /// Makes random changes below `t`, and moves entries to and from `outside`. Many of them are refused.
-pub async fn change(
+pub(crate) async fn change(
     client: &Client,
     caller: &Caller,
     numbers: &mut Numbers,
