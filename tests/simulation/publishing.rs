@@ -407,8 +407,9 @@ fn a_file_gets_its_new_name_only_once_it_is_stored() -> Result<()> {
             Err(errno::ETIMEDOUT)
         );
         maildir.io.sleep(Duration::from_secs(300)).await;
+        // The holder cannot flush, and the test is about what has been committed.
         let names = format!(
-            "? r(Name) :- dentry({}, Name), Name == \"0\" || Name == \"1\";",
+            "allow_error(\"flush\"); ? r(Name) :- dentry({}, Name), Name == \"0\" || Name == \"1\";",
             maildir.new
         );
         ensure!(other.query(&names, 9).await?.rows.is_empty());
